@@ -252,9 +252,9 @@ pub trait Store: Send + Sync + 'static {
     /// Creates a group, with the default [`Head`] for each shard, unless it exists. Returns it as it is stored.
     async fn open(&self, name: &str, shards: u32, origin: u64) -> io::Result<Group>;
 
-    /// Whether the store has a group of this name, even a closed one, or awaits a new service after `cluster-durable init`.
-    /// A node in production asks this before it [opens](Self::open) its first group. That program works only on PostgreSQL
-    /// and SQLite, so a store of another kind returns `true`, or has a step of its own.
+    /// Whether the store has a group of this name, even a closed one, or awaits a new service after `cluster-durable init`
+    /// and has not had such a group removed. A node in production asks this before it [opens](Self::open) its first group.
+    /// That program works only on PostgreSQL and SQLite, so a store of another kind returns `true`, or has a step of its own.
     ///
     /// Where the tables do not exist, it creates none, and fails with [`StoreErrorKind::Missing`].
     async fn expects_group(&self, name: &str) -> io::Result<bool>;

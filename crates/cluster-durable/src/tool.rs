@@ -81,6 +81,9 @@ enum StoreCommand {
         /// Accept a store that has groups already, because a further service is to share it with theirs
         #[arg(long)]
         another_service: bool,
+        /// Let a service create this removed group again, empty. Repeat it for other groups
+        #[arg(long, value_name = "GROUP")]
+        recreate: Vec<String>,
     },
     /// List the groups, count their rows, and show what is unfinished
     Groups,
@@ -259,7 +262,7 @@ fn exit(code: u8, problem: &str) -> ExitCode {
 
 async fn run(url: &str, command: StoreCommand) -> io::Result<()> {
     match command {
-        StoreCommand::Init { another_service } => init::run(url, another_service).await,
+        StoreCommand::Init { another_service, recreate } => init::run(url, another_service, &recreate).await,
         StoreCommand::Groups => listing::groups(url).await,
         StoreCommand::Backup { file } => backup::backup(url, &file).await,
         StoreCommand::Restore { file, replace } => restore::restore(url, &file, replace).await,

@@ -7,7 +7,7 @@
 //!
 //! A *deployed* node is any but a local, test or simulated one. It takes a store that lacks its group for a wrong URL,
 //! unless `cluster-durable init` has prepared that store, or the node serves another group from it. Either can still
-//! come about, so the node waits for it unready, whatever its settings are. A group that was removed always needs `init`.
+//! come about, so the node waits for it unready, whatever its settings are. A removed group needs an `init` that names it.
 //!
 //! The *arbiter* decides which node owns each shard, and is either the cluster's voters or the store. A *replica* is a
 //! node that `crate::start` has started. The groups of one store share the arbiter's context and a `Poller`, which
@@ -179,14 +179,14 @@ impl Opening {
     async fn open(&self, life: u64, may_create: MayCreate) -> io::Result<Opened> {
         let Address { name, count, .. } = &*self.address;
         if may_create != MayCreate::Always && !bounded(self.store.expects_group(name)).await? {
+            // Either the store has this tombstone, or it awaits no service and expects only the names that it has.
+            if bounded(self.store.expects_group(&tombstone(name))).await? {
+                let text = "this group was removed from it: check the store's URL, take the group out of the program, \
+                            import it, or run `cluster-durable init` with --recreate and its name to get it back empty";
+                return Err(StoreErrorKind::Missing.with(text).into());
+            }
             if may_create == MayCreate::Never {
                 return Err(StoreError::missing("it has neither this group nor another that this node serves").into());
-            }
-            // The store awaits no service, so it expects only the names that it has.
-            if bounded(self.store.expects_group(&tombstone(name))).await? {
-                let text = "this group was removed from it: take the group out of the program, import it, or run \
-                            `cluster-durable init` with --another-service to create it again, empty";
-                return Err(StoreErrorKind::Missing.with(text).into());
             }
         }
         let group = bounded(self.store.open(name, *count, life)).await?;

@@ -12,7 +12,7 @@ use super::Group;
 pub(super) const HEAD_IS_GONE: &str = "the group has been moved, restored or removed since this node opened it: see `cluster-durable groups`, and restart the node";
 
 /// The stored name of the row that `cluster-durable remove` leaves of a group. Unlike a closed name, it holds back only a
-/// deployed node, and only until the next `init`.
+/// deployed node, and only until `init --recreate` names the group.
 pub(crate) fn tombstone(name: &str) -> String {
     format!("\u{1}removed group {name}")
 }

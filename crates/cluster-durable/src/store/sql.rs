@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use super::closure::tombstone;
 use super::{Bytes, Group, Head, Message, Position, Selected, Selection, Store, async_trait};
 
 /// The name of the row that `cluster-durable init` adds to `durable_groups`. The store awaits a new service for as long as
@@ -146,9 +147,10 @@ impl Row {
 
 /// Implements [`Store::expects_group`]. It is one statement, because another node may create the group at any moment.
 pub(super) async fn expects_group(store: &impl Sql, name: &str) -> io::Result<bool> {
-    let text =
-        "SELECT id FROM durable_groups WHERE name = ? OR (name = ? AND id = (SELECT max(id) FROM durable_groups))";
-    let rows = store.transact(vec![Statement::new(text, [name.into(), INIT_MARK.into()])]).await?;
+    let text = "SELECT id FROM durable_groups WHERE name = ? OR (name = ? AND id = (SELECT max(id) FROM durable_groups) \
+                AND NOT EXISTS (SELECT 1 FROM durable_groups WHERE name = ?))";
+    let names = [name.into(), INIT_MARK.into(), Value::Text(tombstone(name))];
+    let rows = store.transact(vec![Statement::new(text, names)]).await?;
     Ok(rows.iter().any(|rows| !rows.is_empty()))
 }
 

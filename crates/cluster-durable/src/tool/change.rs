@@ -93,9 +93,8 @@ impl<'a> Change<'a> {
         self.session.execute(&format!("DELETE FROM durable_groups WHERE id = {id}")).await
     }
 
-    /// Makes the mark of `init` the newest row, and lets nodes create removed groups again.
+    /// Makes the mark of `init` the newest row.
     pub(super) async fn await_service(&self) -> io::Result<()> {
-        self.clear_tombstones(|label| label.starts_with(&tombstone(""))).await?;
         for mark in self.groups().await?.with(Role::Init) {
             self.delete(mark.id).await?;
         }
@@ -111,14 +110,15 @@ impl<'a> Change<'a> {
 
     /// Discards an open group, and leaves its [`tombstone`].
     pub(super) async fn remove(&self, GroupRow { id, name, .. }: &GroupRow) -> io::Result<()> {
-        self.clear_tombstones(|label| label == tombstone(name)).await?;
+        self.clear_tombstone(name).await?;
         self.discard(*id).await?;
         self.rename(*id, tombstone(name), 0).await
     }
 
-    async fn clear_tombstones(&self, is_meant: impl Fn(&str) -> bool) -> io::Result<()> {
+    /// Lets nodes create a removed group again.
+    pub(super) async fn clear_tombstone(&self, group: &str) -> io::Result<()> {
         for GroupRow { id, name, role, .. } in self.groups().await?.with(Role::Removed) {
-            if is_meant(&role.label(&name)) {
+            if role.label(&name) == tombstone(group) {
                 self.rename(id, role.label(&id.to_string()), 0).await?;
             }
         }

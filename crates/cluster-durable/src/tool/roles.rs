@@ -7,7 +7,7 @@ use std::io;
 
 use super::{failed, passwords};
 use crate::store::Group;
-use crate::store::closure::Closure;
+use crate::store::closure::{Closure, tombstone};
 use crate::store::sql::INIT_MARK;
 
 /// The first character of a hidden row's name.
@@ -140,6 +140,12 @@ impl Groups {
 
     pub(super) fn awaits_service(&self) -> bool {
         self.0.iter().max_by_key(|group| group.id).is_some_and(|newest| newest.role == Role::Init)
+    }
+
+    /// The names that only a [`tombstone`] has.
+    pub(super) fn removed(&self) -> Vec<String> {
+        let name = |row: GroupRow| Some(row.role.label(&row.name).strip_prefix(&tombstone(""))?.to_owned());
+        self.with(Role::Removed).into_iter().filter_map(name).filter(|name| self.visible(name).is_none()).collect()
     }
 
     /// Whether this store has or once had the group with this name and origin. A removed row has lost only its name.

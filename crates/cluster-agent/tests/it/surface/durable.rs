@@ -67,7 +67,7 @@ const COMMANDS: [&str; 20] = [
 ];
 
 /// Run in this order, once the wallet has stopped.
-const OF_TOOL: [&str; 56] = [
+const OF_TOOL: [&str; 58] = [
     "--version",
     "--no-such-flag",
     "groups",
@@ -124,6 +124,8 @@ const OF_TOOL: [&str; 56] = [
     "init --store sqlite:restored.db",
     "init --store sqlite:restored.db --another-service",
     "init --store sqlite:nowhere/new.db",
+    "init --store sqlite:emptied.db --recreate nobody",
+    "init --store sqlite:emptied.db --recreate accounts",
 ];
 
 /// If not, the test is reported as skipped.

@@ -11,7 +11,7 @@ use outside_tools::postgres::{Postgres, USER};
 use outside_tools::skip_without;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use super::rig::succeed;
+use super::rig::{fail, succeed};
 use super::{command, run, sqlite};
 use crate::fleet::{Copies, S, SHARDS, Texts, append};
 use crate::postgres::until;
@@ -199,9 +199,48 @@ async fn a_removed_group_waits_for_init_even_beside_one_that_is_served() {
     let _copies = service.serve("copies", Copies, &store).await;
     assert_eq!(store.find("copies").await.unwrap(), None);
     service.assert_waits("this group was removed").await;
-    succeed(&url, &["init", "--another-service"]).await;
+    succeed(&url, &["init", "--recreate", "copies"]).await;
     service.until_ready().await;
     service.stop().await;
+}
+
+async fn recreate_one_of_two(url: &str) {
+    let store = store::connect(url).await.unwrap();
+    for name in ["texts", "copies"] {
+        store.open(name, SHARDS, 5).await.unwrap();
+        succeed(url, &["remove", name, "--yes"]).await;
+    }
+    let expected = async || {
+        let expects = async |name| store.expects_group(name).await.unwrap();
+        [expects("texts").await, expects("copies").await, expects("new").await]
+    };
+    for args in [&["init"][..], &["init", "--another-service"]] {
+        succeed(url, args).await;
+        assert_eq!(expected().await, [false, false, true], "{args:?}");
+    }
+    let service = Service::start().await;
+    let texts = service.serve("texts", Texts::<1>, &store).await;
+    service.assert_waits("this group was removed").await;
+    fail(url, &["init", "--recreate=copies", "--recreate=text"], r#"["copies", "texts"]"#).await;
+    assert_eq!(expected().await, [false, false, true]);
+    succeed(url, &["init", "--recreate=texts"]).await;
+    assert_eq!(text_of(&texts).await, "");
+    let _copies = service.serve("copies", Copies, &store).await;
+    service.assert_waits("this group was removed").await;
+    assert_eq!(expected().await, [true, false, false]);
+    service.stop().await;
+}
+
+#[tokio::test]
+async fn init_brings_back_only_the_removed_groups_that_it_names() {
+    recreate_one_of_two(&sqlite(&tempfile::tempdir().unwrap(), "store")).await;
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn init_brings_back_only_the_removed_groups_that_it_names_on_postgres() {
+    skip_without!(POSTGRES);
+    recreate_one_of_two(&Postgres::new().await.unwrap().url()).await;
 }
 
 #[tokio::test]
