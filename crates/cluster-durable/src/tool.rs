@@ -8,7 +8,7 @@
 //! - Each first names its store. It warns and changes nothing if `psql` could take the URL for another store, as with
 //!   `PGPORT` set.
 //! - A program that is older than the store's last migration warns, because its copies may lack that migration's data.
-//! - `groups`, `backup` and `export` only read, as do `remove` and `prune` without `--yes`. They accept a read-only
+//! - `groups`, `backup` and `export --keep-open` only read, as do `remove` and `prune` without `--yes`. They accept a read-only
 //!   primary if all other hosts of the URL answer as standbys.
 //! - On SQLite, a command that only reads needs no right to write, and leaves no file behind. Another user than the
 //!   service's reads a stopped store without locks, so that command fails if a node starts meanwhile.
@@ -23,6 +23,7 @@
 mod archive;
 mod backup;
 mod change;
+mod export;
 mod file;
 mod group;
 mod init;
@@ -136,6 +137,13 @@ enum StoreCommand {
         source: Source,
         /// With -, it goes to standard output
         file: PathBuf,
+        #[command(flatten)]
+        afterwards: Afterwards,
+    },
+    /// Let nodes serve a group again that `export --close` has closed. You promise that none serves an import of it
+    Reopen {
+        /// The group's name
+        group: String,
     },
     /// Create a group from an export. No node sees it before it is whole
     Import {
@@ -162,6 +170,18 @@ struct Source {
     /// Let the store's other groups run. None of them may send to this one, or those messages are lost
     #[arg(long)]
     beside_others: bool,
+}
+
+// Neither is the default, because each would harm those who mean the other.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct Afterwards {
+    /// The group moves: close it here first, so that no node can write what the file lacks. If it is interrupted, run it again
+    #[arg(long)]
+    close: bool,
+    /// The file is only a copy: change nothing here, and let nodes serve the group again
+    #[arg(long)]
+    keep_open: bool,
 }
 
 fn shards_of_group(text: &str) -> Result<(String, u32), String> {
@@ -270,7 +290,8 @@ async fn run(url: &str, command: StoreCommand) -> io::Result<()> {
         StoreCommand::UndoMove { target_is_lost: true, .. } => undo::without_target(url).await,
         StoreCommand::UndoMove { to, .. } => undo::run(url, to.as_deref().unwrap_or(url)).await,
         StoreCommand::Prune { to, unchecked, yes } => removal::prune(url, to.as_deref(), unchecked, yes).await,
-        StoreCommand::Export { source, file } => backup::export(url, &source, &file).await,
+        StoreCommand::Export { source, file, afterwards } => export::run(url, &source, &file, afterwards.close).await,
+        StoreCommand::Reopen { group } => export::reopen(url, &group).await,
         StoreCommand::Import { file, shards } => restore::import(url, &file, shards).await,
         StoreCommand::Remove { source, yes } => removal::remove(url, &source, yes).await,
     }

@@ -1,6 +1,6 @@
-//! The commands that write a file: `backup` for a whole store, and `export` for one group. Neither changes the store.
+//! The command `backup`, which writes a whole store to a file, and changes nothing.
 //!
-//! Both read one snapshot. A commit changes a sender's state and stores its messages at once, and another deletes a
+//! It reads one snapshot. A commit changes a sender's state and stores its messages at once, and another deletes a
 //! message and changes its receiver. So a snapshot of all groups has each message's effect exactly once.
 
 use std::io::{self, Write};
@@ -9,10 +9,9 @@ use std::path::Path;
 use super::archive::{Archive, Purpose};
 use super::file::{Contents, Manifest, Writer};
 use super::progress::Progress;
-use super::roles::Role;
 use super::snapshot::Snapshot;
 use super::streams::Output;
-use super::{Source, failed, quiescence, say, warn};
+use super::{say, warn};
 
 pub(super) async fn backup(url: &str, path: &Path) -> io::Result<()> {
     let archive = Archive::open("store", url, Purpose::Read).await?;
@@ -51,35 +50,7 @@ pub(super) async fn backup(url: &str, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// An export is meant to be the group's last state, so this checks before and after that the group stands still.
-pub(super) async fn export(url: &str, source: &Source, path: &Path) -> io::Result<()> {
-    let archive = Archive::open("store", url, Purpose::Read).await?;
-    let groups = archive.groups().await?;
-    let group = groups.find(&source.group)?;
-    let mut output = Output::create(path)?;
-    quiescence::check_group(&archive, source).await?;
-    // Every change moves a head, except for a message from another group, which changes the counts.
-    let state = async |snapshot: &Snapshot<'_>| Ok((snapshot.header(group).await?, snapshot.shards(group.id).await?));
-    let before = archive.read(state).await?;
-    let contents = Contents::Export(before.0.clone());
-    let mut writer = Writer::create(output.writer(), &contents)?;
-    let mut progress = Progress::new("exported", contents.headers());
-    archive.read(async |snapshot| write_rows(snapshot, group.id, &mut writer, &mut progress).await).await?;
-    if archive.read(state).await? != before {
-        return Err(failed(
-            "the group has changed meanwhile: stop all nodes that serve it or send to it, and try again",
-        ));
-    }
-    writer.end_group()?;
-    output.finish()?;
-    say(&format!("exported {}: {}", group.name, before.0.counts));
-    for other in groups.with(Role::Open).iter().filter(|other| other.id != group.id) {
-        say(&format!("the group {:?} is not in this export; `backup` and `move` take all groups", other.name));
-    }
-    Ok(())
-}
-
-async fn write_rows(
+pub(super) async fn write_rows(
     snapshot: &Snapshot<'_>,
     group: u32,
     writer: &mut Writer<impl Write>,

@@ -108,7 +108,7 @@ impl<'a> Change<'a> {
         self.rename(id, Role::Removed.label(&id.to_string()), 0).await
     }
 
-    /// Discards an open group, and leaves its [`tombstone`].
+    /// Discards an open or exported group, and leaves its [`tombstone`].
     pub(super) async fn remove(&self, GroupRow { id, name, .. }: &GroupRow) -> io::Result<()> {
         self.clear_tombstone(name).await?;
         self.discard(*id).await?;
@@ -216,7 +216,16 @@ impl<'a> Change<'a> {
     }
 
     /// Hides an open group and closes its name. No node of any release can commit to it any more, or send to it.
-    pub(super) async fn fence(&self, GroupRow { id, name, .. }: &GroupRow, by: MoveId) -> io::Result<()> {
+    pub(super) async fn fence(&self, group: &GroupRow, by: MoveId) -> io::Result<()> {
+        self.fence_as(group, Role::Source(by, SourcePhase::Fenced), Closure::MovingOut).await
+    }
+
+    /// As [`fence`](Self::fence), with a reason that every release knows, and that stops no backup of the other groups.
+    pub(super) async fn fence_for_export(&self, group: &GroupRow) -> io::Result<()> {
+        self.fence_as(group, Role::Exported, Closure::MovedOut).await
+    }
+
+    async fn fence_as(&self, GroupRow { id, name, .. }: &GroupRow, role: Role, reason: Closure) -> io::Result<()> {
         if self.session.dialect() == Dialect::Postgres {
             // The sweep of an owner that finds no head would take these erasures for finished.
             let erasures = format!("FROM durable_receipts erasure WHERE group_id + 0 = {id} AND {IS_ERASURE}");
@@ -226,8 +235,8 @@ impl<'a> Change<'a> {
                 .await?;
         }
         self.negate_shards(*id).await?;
-        self.rename(*id, Role::Source(by, SourcePhase::Fenced).label(name), 0).await?;
-        self.close(name, Closure::MovingOut).await
+        self.rename(*id, role.label(name), 0).await?;
+        self.close(name, reason).await
     }
 
     /// Records in a move's source that the target has taken over.

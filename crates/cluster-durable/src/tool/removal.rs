@@ -33,6 +33,9 @@ pub(super) async fn remove(url: &str, source: &Source, is_confirmed: bool) -> io
             Role::Closed(reason) => {
                 format!("the group {name:?} is closed, because {reason}; add --yes to let nodes create it again, empty")
             }
+            Role::Exported => format!(
+                "the exported group {name:?} has {counts}: once its file has been imported, add --yes to delete them for good"
+            ),
             _ => format!("the group {name:?} has {counts}: add --yes to delete them for good"),
         }));
     }
@@ -44,7 +47,10 @@ pub(super) async fn remove(url: &str, source: &Source, is_confirmed: bool) -> io
             return Err(overtaken());
         }
         change.cancel_arrivals(name).await?;
-        if group.role == Role::Open { change.remove(&group).await } else { change.free(name).await }
+        if matches!(group.role, Role::Open | Role::Exported) {
+            change.remove(&group).await?;
+        }
+        change.free(name).await
     };
     archive.change(discard).await?;
     archive.sweep().await?;
@@ -52,7 +58,7 @@ pub(super) async fn remove(url: &str, source: &Source, is_confirmed: bool) -> io
     Ok(())
 }
 
-/// The open group of this name, or else its unfinished copy, or else the row that closes it.
+/// The open group of this name, or else its exported rows, or else its unfinished copy, or else the row that closes it.
 fn removable(groups: &Groups, name: &str) -> io::Result<GroupRow> {
     for group in groups.named(name) {
         match group.role {
@@ -62,7 +68,10 @@ fn removable(groups: &Groups, name: &str) -> io::Result<GroupRow> {
         }
     }
     let staged = groups.named(name).find(|group| group.role == Role::Staged);
-    groups.find(name).or_else(|missing| staged.or(groups.visible(name)).ok_or(missing)).cloned()
+    groups
+        .find(name)
+        .or_else(|missing| groups.exported(name).or(staged).or(groups.visible(name)).ok_or(missing))
+        .cloned()
 }
 
 pub(super) async fn prune(url: &str, to: Option<&str>, is_unchecked: bool, is_confirmed: bool) -> io::Result<()> {

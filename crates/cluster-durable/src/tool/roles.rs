@@ -25,6 +25,8 @@ pub(super) enum Role {
     Removed,
     /// It has the data that a move has taken out of service.
     Source(MoveId, SourcePhase),
+    /// It has the data that `export --close` has taken out of service.
+    Exported,
     /// It has no data, and records that this store is a move's target. Once that is published, its origin is the id of
     /// the new group, or of the one that a later change of shards has made of it.
     Target(MoveId, TargetPhase),
@@ -65,6 +67,7 @@ impl Role {
             Self::Open | Self::Closed(_) | Self::Unknown => return name.to_owned(),
             Self::Init => return INIT_MARK.to_owned(),
             Self::Staged => return format!("{HIDDEN}importing {name}"),
+            Self::Exported => return format!("{HIDDEN}exported {name}"),
             Self::Removed => return format!("{HIDDEN}removed {name}"),
             Self::Source(id, SourcePhase::Fenced) => (id, "fenced"),
             Self::Source(id, SourcePhase::Retired) => (id, "retired"),
@@ -90,6 +93,7 @@ impl Role {
     fn parse_hidden(label: &str) -> Option<(Self, &str)> {
         let (phase, rest) = match label.split_once(' ')? {
             ("importing", name) => return Some((Self::Staged, name)),
+            ("exported", name) => return Some((Self::Exported, name)),
             ("removed", name) => return Some((Self::Removed, name)),
             of_move => of_move,
         };
@@ -151,7 +155,7 @@ impl Groups {
     /// Whether this store has or once had the group with this name and origin. A removed row has lost only its name.
     pub(super) fn has_had(&self, name: &str, origin: u64) -> bool {
         self.0.iter().filter(|group| group.origin == origin).any(|group| match group.role {
-            Role::Open | Role::Source(..) => group.name == name,
+            Role::Open | Role::Source(..) | Role::Exported => group.name == name,
             role => role == Role::Removed,
         })
     }
@@ -163,6 +167,10 @@ impl Groups {
     /// The row that nodes find under this name.
     pub(super) fn visible(&self, name: &str) -> Option<&GroupRow> {
         self.named(name).find(|group| matches!(group.role, Role::Open | Role::Closed(_)))
+    }
+
+    pub(super) fn exported(&self, name: &str) -> Option<&GroupRow> {
+        self.named(name).find(|group| group.role == Role::Exported)
     }
 
     /// The open group of this name.
@@ -275,7 +283,7 @@ impl Groups {
         Some(record.origin)
     }
 
-    /// Fails if a move still needs this name, to finish or to be undone.
+    /// Fails if a move or an export still needs this name, to finish or to be undone.
     pub(super) fn check_no_move_needs(&self, name: &str) -> io::Result<()> {
         for group in self.named(name) {
             match group.role {
@@ -285,6 +293,7 @@ impl Groups {
                     return Err(failed(format!("{}; {advice}", unfinished_move(name))));
                 }
                 Role::Source(id, SourcePhase::Retired) if self.incoming(id).is_none() => return Err(unpruned(name)),
+                Role::Exported => return Err(has_exported_rows(name)),
                 _ => {}
             }
         }
@@ -308,6 +317,10 @@ pub(super) fn unpruned(name: &str) -> io::Error {
         "a move has kept the old rows of the group {name:?} here, and they must go first: `prune` deletes them, with the \
          same --to if any"
     ))
+}
+
+pub(super) fn has_exported_rows(name: &str) -> io::Error {
+    failed(format!("`export --close` has kept the old rows of the group {name:?} here: `remove` or `reopen` it first"))
 }
 
 pub(super) fn taken(name: &str) -> io::Error {

@@ -2,6 +2,7 @@
 
 mod backups;
 mod conventions;
+mod exports;
 mod full_disks;
 mod idle_sessions;
 mod init;
@@ -108,7 +109,7 @@ async fn a_group_goes_from_store_to_store_whole_and_leaves_its_neighbours_alone(
     let (meant, other) = (contents(&urls[0], "g").await.unwrap(), contents(&urls[0], "other").await.unwrap());
     assert_eq!((meant.0, meant.1.iter().flatten().count(), meant.2.len()), (3, 2 * ROWS as usize, ROWS as usize));
     for (pair, shards) in urls.windows(2).zip(["128", "3"]) {
-        let export = run(&pair[0], &["export", "g", "-"], &[]).await.unwrap();
+        let export = run(&pair[0], &["export", "--keep-open", "g", "-"], &[]).await.unwrap();
         run(&pair[1], &["import", "-", "--shards", shards], &export).await.unwrap();
         assert!(run(&pair[0], &["remove", "g"], &[]).await.unwrap_err().contains("2500 states"));
         run(&pair[0], &["remove", "g", "--yes"], &[]).await.unwrap();
@@ -143,7 +144,7 @@ async fn break_imports(to: String, states: impl AsyncFn() -> u32) {
     let dir = tempfile::tempdir().unwrap();
     let from = sqlite(&dir, "a");
     fill(&from, "g").await;
-    let export = run(&from, &["export", "g", "-"], &[]).await.unwrap();
+    let export = run(&from, &["export", "--keep-open", "g", "-"], &[]).await.unwrap();
     let (cut, mut damaged) = (&export[..export.len() - 1], export.clone());
     damaged[export.len() - 100] ^= 1;
     for (input, words) in
@@ -184,7 +185,7 @@ async fn a_served_group_stays_and_an_imported_one_keeps_its_timers_ids_and_erasu
     let revision = node.texts.read("k", None, 30 * S).await.unwrap().revision;
     fill(&from, "idle").await;
     for args in [
-        &["export", "texts", &file][..],
+        &["export", "--keep-open", "texts", &file][..],
         &["remove", "texts", "--yes", "--beside-others"],
         &["remove", "idle", "--yes"],
     ] {
@@ -192,8 +193,8 @@ async fn a_served_group_stays_and_an_imported_one_keeps_its_timers_ids_and_erasu
     }
     run(&from, &["remove", "idle", "--yes", "--beside-others"], &[]).await.unwrap();
     node.cluster.shutdown(10 * S).await;
-    run(&from, &["export", "texts", &file], &[]).await.unwrap();
-    assert!(run(&from, &["export", "texts", &file], &[]).await.unwrap_err().contains("exists"));
+    run(&from, &["export", "--keep-open", "texts", &file], &[]).await.unwrap();
+    assert!(run(&from, &["export", "--keep-open", "texts", &file], &[]).await.unwrap_err().contains("exists"));
     run(&to, &["import", &file], &[]).await.unwrap();
 
     let node = Node::start(store::connect(&to).await.unwrap(), settings).await;

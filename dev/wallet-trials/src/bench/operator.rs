@@ -62,7 +62,7 @@ async fn export(mut rig: Rig) -> Result<(), Failure> {
     let program = rig.fleet.program.with_file_name("cluster-durable");
     let mut command = tokio::process::Command::new(&program);
     command.env("DATABASE_URL", rig.database.url());
-    command.args(["export", GROUP, "-"]).stdout(Stdio::null()).kill_on_drop(true);
+    command.args(["export", "--keep-open", GROUP, "-"]).stdout(Stdio::null()).kill_on_drop(true);
     let unbuilt = |error| format!("{}: {error}; build `-p cluster-durable --features tool`", program.display());
     let mut process = command.spawn().map_err(unbuilt)?;
     let (pid, mut most) = (process.id().ok_or("the export has ended")?, 0.0);

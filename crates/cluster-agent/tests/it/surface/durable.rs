@@ -67,12 +67,16 @@ const COMMANDS: [&str; 20] = [
 ];
 
 /// Run in this order, once the wallet has stopped.
-const OF_TOOL: [&str; 58] = [
+const OF_TOOL: [&str; 62] = [
     "--version",
     "--no-such-flag",
     "groups",
-    "export nobody file",
     "export accounts file",
+    "export nobody file --keep-open",
+    "export accounts file --keep-open",
+    "reopen accounts",
+    "export accounts last-state --close",
+    "reopen accounts",
     "import file",
     "remove accounts",
     "remove accounts --yes --beside-others",

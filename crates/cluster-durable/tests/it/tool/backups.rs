@@ -180,7 +180,7 @@ async fn a_replica_waits_during_an_import_and_after_a_failed_one() {
     let stores = Stores::new().await;
     let source = stores.filled(Kind::Sqlite).await;
     let file = stores.backup.clone() + ".export";
-    succeed(&source, &["export", "texts", &file]).await;
+    succeed(&source, &["export", "--keep-open", "texts", &file]).await;
     assert!(is_open(&source).await, "an export retires nothing");
     fail(&source, &["restore", &file], "`import`").await;
     fail(&source, &["import", &stores.backup], "`restore`").await;

@@ -156,7 +156,7 @@ async fn a_closed_name_is_left_out_with_a_warning_unless_its_move_is_under_way()
     warns(&backup);
     warns(&reshard);
 
-    let export = run(&source, &["export", "texts", "-"], &[]).await.unwrap();
+    let export = run(&source, &["export", "--keep-open", "texts", "-"], &[]).await.unwrap();
     run(&live, &["import", "-"], &export[..export.len() - 1]).await.unwrap_err();
     warns(&backup);
     fail(&live, &reshard, "being restored or imported").await;
@@ -176,7 +176,7 @@ async fn a_program_that_is_older_than_its_store_says_so_before_it_copies() {
     rusqlite::Connection::open(dir.path().join("store")).unwrap().execute_batch(later).unwrap();
     server.sql(later).await.unwrap();
     for url in &urls {
-        for args in [&["backup", "-"][..], &["export", "g", "-"], &["move", "--shards=g=2"]] {
+        for args in [&["backup", "-"][..], &["export", "--keep-open", "g", "-"], &["move", "--shards=g=2"]] {
             let (has_succeeded, said) = outcome(&mut command(url, args));
             let warning = said.lines().nth(1).unwrap();
             assert!(

@@ -285,7 +285,10 @@ async fn a_restore_an_import_and_a_move_need_no_init_and_use_one_up() {
         }
         let copied = match verb {
             "restore" => run(&target, &[verb, "-"], &run(&source, &["backup", "-"], &[]).await.unwrap()).await,
-            "import" => run(&target, &[verb, "-"], &run(&source, &["export", "texts", "-"], &[]).await.unwrap()).await,
+            "import" => {
+                run(&target, &[verb, "-"], &run(&source, &["export", "--keep-open", "texts", "-"], &[]).await.unwrap())
+                    .await
+            }
             _ => run(&source, &[verb, "--to", &target], &[]).await,
         };
         copied.unwrap();

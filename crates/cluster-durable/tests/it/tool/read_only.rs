@@ -28,7 +28,7 @@ async fn a_read_only_primary_is_read_but_not_changed_and_a_standby_is_refused() 
     server.sql("ALTER DATABASE postgres SET default_transaction_read_only = on").await.unwrap();
     run(&restored, &["restore", "-"], &run(&url, &["backup", "-"], &[]).await.unwrap()).await.unwrap();
     assert!(contents(&restored, "g").await == meant);
-    run(&url, &["export", "g", "-"], &[]).await.unwrap();
+    run(&url, &["export", "--keep-open", "g", "-"], &[]).await.unwrap();
     assert_eq!(succeed(&url, &["groups"]).await, succeed(&restored, &["groups"]).await);
     fail(&url, &["remove", "g"], "add --yes").await;
     fail(&url, &["remove", "g", "--yes"], "does not allow writes").await;
@@ -129,7 +129,7 @@ impl Visitor {
 #[tokio::test]
 async fn another_user_leaves_nothing_beside_a_store() {
     let visitor = Visitor::new().await;
-    for args in [&["backup", "-"][..], &["export", "g", "-"], &["groups"]] {
+    for args in [&["backup", "-"][..], &["export", "--keep-open", "g", "-"], &["groups"]] {
         visitor.check(0o644, args, None);
     }
     visitor.check(0o644, &["remove", "g", "--yes"], Some("read-only for this user"));

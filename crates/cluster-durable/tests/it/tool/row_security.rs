@@ -23,7 +23,7 @@ async fn each_command_names_the_remedy_and_a_move_fences_nothing() {
             (&url, &["move", "--to", &target][..]),
             (&url, &["backup", "-"]),
             (&url, &["groups"]),
-            (&url, &["export", "texts", "-"]),
+            (&url, &["export", "--keep-open", "texts", "-"]),
             (&other, &["move", "--to", &url]),
         ] {
             let said = run(store, args, &[]).await.unwrap_err();
