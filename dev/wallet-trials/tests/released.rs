@@ -52,14 +52,17 @@ async fn a_postgres_database_of_0_5_0_opens() {
 
 /// The files that the wallet and `cluster-durable` have written, from 0.7.0 on.
 mod stored {
-    mod accounts;
-    mod files;
+    pub(crate) mod accounts;
+    pub(crate) mod files;
+    mod marks;
     mod moves;
     mod replicas;
 }
 
 /// This version beside the released programs.
 mod roll {
+    mod held;
+    mod marks;
     mod moves;
     mod refusal;
     mod wallets;

@@ -33,6 +33,13 @@ impl Wallets {
         self.processes.first_line(name).await.unwrap().replace("http://", "")
     }
 
+    /// As [`start`](Self::start), and waits until the wallet is ready.
+    pub(super) async fn serve(&mut self, program: &Path, name: &str, url: &str) -> String {
+        let address = self.start(program, name, url).await;
+        assert!(self.becomes_ready(name, &address, None).await);
+        address
+    }
+
     /// Waits until a wallet is ready, or is unready and has logged this obstacle. Returns whether it is ready.
     pub(super) async fn becomes_ready(&self, name: &str, address: &str, obstacle: Option<&str>) -> bool {
         let decided = async {
@@ -61,7 +68,16 @@ pub(super) async fn is_ready(address: &str) -> bool {
 
 /// Returns the whole answer.
 pub(super) async fn deposit(address: &str, amount: u32) -> String {
-    let body = format!(r#"{{"deposit":{{"amount":{amount}}}}}"#);
+    ask_ann(address, &format!(r#"{{"deposit":{{"amount":{amount}}}}}"#)).await
+}
+
+/// Returns the whole answer.
+pub(super) async fn show(address: &str, account: &str) -> String {
+    exchange(address, &format!("GET /accounts/{account} HTTP/1.0\r\n\r\n")).await
+}
+
+/// Returns the whole answer.
+pub(super) async fn ask_ann(address: &str, body: &str) -> String {
     let head =
         format!("POST /accounts/ann HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
     exchange(address, &format!("{head}\r\n\r\n{body}")).await

@@ -67,7 +67,7 @@ async fn waiting(store: &dyn Store, name: &str, only_failing: bool) -> Vec<Strin
 }
 
 /// Serves a store, and checks that each state, id, message and timer is there and counts once.
-pub(super) async fn assert_whole(url: &str) {
+pub(crate) async fn assert_whole(url: &str) {
     assert_whole_in(url, SHARDS).await;
 }
 

@@ -15,11 +15,11 @@ use crate::TIMEOUT;
 
 const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../stored");
 
-pub(super) fn path_of(release: &str, file: &str) -> String {
+pub(crate) fn path_of(release: &str, file: &str) -> String {
     format!("{STORED}/{release}/{file}")
 }
 
-pub(super) struct Stores {
+pub(crate) struct Stores {
     release: &'static str,
     dir: TempDir,
     /// It starts when the first store needs it.
@@ -27,12 +27,12 @@ pub(super) struct Stores {
 }
 
 impl Stores {
-    pub(super) fn of(release: &'static str) -> Self {
+    pub(crate) fn of(release: &'static str) -> Self {
         Self { release, dir: tempfile::tempdir().unwrap(), server: OnceCell::new() }
     }
 
     /// Returns the URL of a store that does not exist yet, and is of the same kind as a file of this name.
-    pub(super) async fn empty(&self, file: &str) -> String {
+    pub(crate) async fn empty(&self, file: &str) -> String {
         if file.ends_with(".db") {
             return format!("sqlite:{}", self.dir.path().join(file).display());
         }
@@ -42,7 +42,7 @@ impl Stores {
     }
 
     /// Returns the URL of a copy.
-    pub(super) async fn load(&self, file: &str) -> String {
+    pub(crate) async fn load(&self, file: &str) -> String {
         let url = self.empty(file).await;
         if let Some(path) = url.strip_prefix("sqlite:") {
             fs::write(path, fs::read(path_of(self.release, file)).unwrap()).unwrap();
@@ -55,7 +55,7 @@ impl Stores {
     }
 
     /// Runs statements on the copy of a PostgreSQL store, and returns the bare rows.
-    pub(super) async fn sql(&self, file: &str, statements: &str) -> String {
+    pub(crate) async fn sql(&self, file: &str, statements: &str) -> String {
         let mut psql = self.server().await.program("psql");
         psql.args(["-XAtq", "--dbname", file, "-c", statements]);
         output_of(psql).await.unwrap().trim().to_owned()
@@ -67,11 +67,11 @@ impl Stores {
 }
 
 /// The program `cluster-durable`.
-pub(super) struct Tool(PathBuf);
+pub(crate) struct Tool(pub(crate) PathBuf);
 
 impl Tool {
     /// `None` if only this package was built. The test is then reported as skipped.
-    pub(super) fn find() -> Option<Self> {
+    pub(crate) fn find() -> Option<Self> {
         let path = Path::new(env!("CARGO_BIN_EXE_wallet")).with_file_name("cluster-durable");
         if !path.exists() {
             outside_tools::report_missing("cluster-durable, which `cargo xtask test` builds");
@@ -81,12 +81,12 @@ impl Tool {
     }
 
     /// Runs a command that must succeed, and returns its standard output.
-    pub(super) async fn succeed(&self, url: &str, args: &[&str]) -> String {
+    pub(crate) async fn succeed(&self, url: &str, args: &[&str]) -> String {
         self.run(url, args).await.unwrap()
     }
 
     /// Runs a command that must fail with these words.
-    pub(super) async fn fail(&self, url: &str, args: &[&str], words: &str) {
+    pub(crate) async fn fail(&self, url: &str, args: &[&str], words: &str) {
         let said = self.run(url, args).await.expect_err(words);
         assert!(said.contains(words), "{args:?}: no {words:?} in {said}");
     }
