@@ -110,7 +110,7 @@ async fn files_are_private_and_whole_or_absent_and_pipes_work() {
         shell.env("DATABASE_URL", &url).env("TOOL", env!("CARGO_BIN_EXE_cluster-durable")).current_dir(&outputs);
         outcome(shell.args(["-c", &format!("umask 022; {line}")]))
     };
-    for verb in ["backup", "export g"] {
+    for verb in ["backup", "export g --keep-open"] {
         // The kernel ends the program at this length, unless it ignores the signal and gets an error.
         let limited = format!("ulimit -c 0; ulimit -f 200; \"$TOOL\" {verb} file");
         assert!(shell(&format!("trap '' XFSZ; {limited}")).1.contains("cannot be written"));
@@ -118,7 +118,7 @@ async fn files_are_private_and_whole_or_absent_and_pipes_work() {
         assert!(!cfg!(target_os = "linux") || files_in(outputs.path()).is_empty());
     }
     for line in [
-        r#""$TOOL" export g /dev/stdout | "$TOOL" import /dev/stdin --store sqlite:imported"#,
+        r#""$TOOL" export g --keep-open /dev/stdout | "$TOOL" import /dev/stdin --store sqlite:imported"#,
         r#""$TOOL" backup /dev/fd/3 3> redirected && "$TOOL" verify redirected"#,
         r#"mkfifo fifo; "$TOOL" backup fifo & "$TOOL" verify fifo && wait $!"#,
         r#""$TOOL" backup file && "$TOOL" restore file --store sqlite:restored"#,

@@ -25,7 +25,7 @@ async fn an_output_that_is_also_standard_error_is_whole() {
         "backup - > file 2> file",
         "backup - 2>&1 | cat > file",
         "backup /dev/fd/3 3> file 2>&3",
-        "export g /dev/stdout > file 2>&1",
+        "export g --keep-open /dev/stdout > file 2>&1",
     ] {
         let (has_succeeded, said) = shell(&dir, &format!(r#""$TOOL" {line} && "$TOOL" verify file"#));
         assert!(has_succeeded, "{line}: {said}");
@@ -39,7 +39,7 @@ async fn a_warning_that_nobody_would_see_fails_the_backup() {
     let dir = tempfile::tempdir().unwrap();
     fill(&sqlite(&dir, "store"), "g").await;
     fill(&sqlite(&dir, "other"), "h").await;
-    shell(&dir, r#""$TOOL" export h - --store sqlite:other | head -c 1000 | "$TOOL" import -"#);
+    shell(&dir, r#""$TOOL" export h --keep-open - --store sqlite:other | head -c 1000 | "$TOOL" import -"#);
     let (has_succeeded, said) = shell(&dir, r#""$TOOL" backup - > file 2>&1 || ! cat file >&2"#);
     assert!(!has_succeeded && said.contains("left out") && said.contains("standard error"), "{said}");
     assert!(shell(&dir, r#""$TOOL" backup - > /dev/null 2>&1"#).0, "no file is damaged by the warning");
@@ -55,7 +55,7 @@ async fn a_backup_that_cannot_warn_of_an_ambiguous_url_fails() {
     server.sql("CREATE SCHEMA staging").await.unwrap();
     for command in [
         format!(r#"PGPORT=5433 "$TOOL" --store '{url}' backup -"#),
-        format!(r#""$TOOL" --store '{url}&options=-csearch_path%3Dstaging,public' export g -"#),
+        format!(r#""$TOOL" --store '{url}&options=-csearch_path%3Dstaging,public' export g --keep-open -"#),
     ] {
         let (has_succeeded, said) = shell(&dir, &format!("{command} > file 2>&1 || ! cat file >&2"));
         assert!(!has_succeeded && said.contains("may not be meant for"), "{command}: {said}");
@@ -68,7 +68,7 @@ async fn a_backup_that_cannot_warn_of_an_ambiguous_url_fails() {
 async fn a_file_that_has_other_bytes_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     fill(&sqlite(&dir, "store"), "g").await;
-    for line in ["backup - >> file", "backup - 1<> file", "export g /dev/fd/3 3>> file"] {
+    for line in ["backup - >> file", "backup - 1<> file", "export g --keep-open /dev/fd/3 3>> file"] {
         let (has_succeeded, said) = shell(&dir, &format!(r#"echo old > file; "$TOOL" {line}"#));
         assert!(!has_succeeded && said.contains("is not empty") && !said.contains("`>`"), "{line}: {said}");
         assert_eq!(std::fs::read(dir.path().join("file")).unwrap(), b"old\n");
@@ -85,7 +85,7 @@ async fn a_refusal_leaves_an_earlier_backup_whole_although_standard_error_leads_
         "backup - 1<> file 2>&1",
         "backup file 2>> file",
         "backup - --store sqlite:missing >> file 2>&1",
-        "export g /dev/fd/3 3>> file 2>&3",
+        "export g --keep-open /dev/fd/3 3>> file 2>&3",
     ] {
         assert!(!shell(&dir, &format!(r#""$TOOL" {line}"#)).0, "{line}");
         let (is_whole, said) = shell(&dir, r#""$TOOL" verify file"#);
