@@ -179,8 +179,10 @@ impl Opening {
     async fn open(&self, life: u64, may_create: MayCreate) -> io::Result<Opened> {
         let Address { name, count, .. } = &*self.address;
         if may_create != MayCreate::Always && !bounded(self.store.expects_group(name)).await? {
-            // Either the store has this tombstone, or it awaits no service and expects only the names that it has.
-            if bounded(self.store.expects_group(&tombstone(name))).await? {
+            // A store that awaits a service expects any name, and an `init` may have come since the first question.
+            if bounded(self.store.expects_group(&tombstone(name))).await?
+                && !bounded(self.store.expects_group(name)).await?
+            {
                 let text = "this group was removed from it: check the store's URL, take the group out of the program, \
                             import it, or run `cluster-durable init` with --recreate and its name to get it back empty";
                 return Err(StoreErrorKind::Missing.with(text).into());
