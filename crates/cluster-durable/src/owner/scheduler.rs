@@ -14,7 +14,8 @@
 //! messages than its mailbox holds has *overflowed*. If the store can select and skip keys (`is_by_key`), the cursors
 //! leave that key out. Its own scan refills the mailbox once that is empty.
 //!
-//! A failing message holds back its sender's later ones, which `lanes` moves out of the way of all other reads.
+//! A failing message holds back its sender's later ones, which `lanes` moves out of the way of all other reads. For a
+//! large backlog, `pacing` spreads that over time.
 //!
 //! A key runs one message at a time. At most one read is in flight, and it may return rows that have been deleted since
 //! it began, so the scheduler forgets no settled or withdrawn message until that read has ended.
@@ -29,6 +30,7 @@ mod floor;
 pub(crate) mod handle;
 pub(crate) mod lanes;
 mod mailbox;
+mod pacing;
 pub(crate) mod retries;
 mod run_slots;
 mod shard_mailboxes;
@@ -195,6 +197,8 @@ pub(crate) struct Scheduler {
     timeout: Duration,
     resources: Resources,
     failures: Failures,
+    /// `BLOCKERS_MAX`, except in tests.
+    blockers_max: usize,
     is_draining: bool,
     read_in_flight: Option<Deferred>,
 }
@@ -211,6 +215,7 @@ impl Scheduler {
             timeout,
             resources,
             failures: Failures::default(),
+            blockers_max: BLOCKERS_MAX,
             is_draining: false,
             read_in_flight: None,
         }
@@ -267,12 +272,16 @@ impl Scheduler {
         let Some(id) = BlockerId::of(row).filter(|_| !Bug::OvertakesFailed.is_planted()) else {
             return;
         };
-        let has_room = self.shards.values().map(|mailboxes| mailboxes.lanes.blockers()).sum::<usize>() < BLOCKERS_MAX;
+        let has_room = self.has_room_for_blocker();
         if let Some((mailboxes, _)) = self.shard(term)
             && (has_room || mailboxes.lanes.due_of(id).is_some())
         {
             mailboxes.block(id, row);
         }
+    }
+
+    fn has_room_for_blocker(&self) -> bool {
+        self.shards.values().map(|mailboxes| mailboxes.lanes.blockers()).sum::<usize>() < self.blockers_max
     }
 
     /// A turn has been staged that applies or drops a failed message. If its lane has no other, the held ones run next.
@@ -285,6 +294,7 @@ impl Scheduler {
     }
 
     pub(crate) fn successors(&mut self, term: Term, failed: &Message) -> Successors {
+        let has_room = self.has_room_for_blocker();
         match Lane::of(&failed.key, &failed.position).zip(self.shard(term)) {
             Some((lane, (mailboxes, _))) if mailboxes.lanes.has_blocker(lane) => {
                 if mailboxes.lanes.has_queue(lane) {
@@ -293,11 +303,8 @@ impl Scheduler {
                     Successors::None
                 }
             }
-            Some(_) => {
-                let blockers: usize = self.shards.values().map(|mailboxes| mailboxes.lanes.blockers()).sum();
-                if blockers < BLOCKERS_MAX { Successors::None } else { Successors::Overtake }
-            }
-            None => Successors::None,
+            Some(_) if !has_room => Successors::Overtake,
+            _ => Successors::None,
         }
     }
 
@@ -483,6 +490,7 @@ impl Scheduler {
         self.started.insert((ticket.term, Arc::clone(&ticket.key)), started);
         self.running_since.insert(ticket.id.clone(), now);
         let clearance = mailboxes.lanes.clearance(&message.key, &message.position, message.failures > 0);
+        mailboxes.note_start(&message, clearance, now);
         Some(Run { clearance, crash_check: mailboxes.crash_check(&message, now), message, ticket })
     }
 

@@ -9,10 +9,12 @@ use cluster_durable::Settings;
 use cluster_durable::store::{
     self, Commit, Group, Head, Message, Page, Position, Proven, Scans, Selected, Selection, Store, Tables, async_trait,
 };
-use cluster_testkit::{SimStore, StaleServer};
+use cluster_testkit::{SimStore, StaleServer, StoreCosts};
+use futures_util::future::join_all;
 use outside_tools::postgres::Postgres;
 use outside_tools::{sized, skip_without};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::fleet::{Fleet, LATENCY, MS, S, SHARDS, Step, Texts, append, tell};
 use crate::node::Node;
@@ -450,4 +452,100 @@ fn work_beside(held: usize) -> usize {
 fn a_million_held_messages_cost_the_others_at_most_a_tenth() {
     let [alone, beside] = [0, sized(20_000, 1_000_000)].map(work_beside);
     assert!(beside <= alone + alone / 10, "{alone} calls and rows became {beside}");
+}
+
+/// Node 2 takes over a failing message of `shop` for `k`, and this many later ones that are not held yet. Each appends an `x`.
+fn with_backlog_to_hold(backlog: u64) -> Fleet {
+    let mut fleet = Fleet::new();
+    fleet.ask("shop", &[needing("+", "1"), plain("x")]).unwrap();
+    fleet.world.run_for(S);
+    let (group, rows) = stop_and_take(&mut fleet, |_| true);
+    let [held, failing] = &rows[..] else { panic!("the held one comes first") };
+    let copy = |number: u64| {
+        let mut copy = held.clone();
+        let mut id = copy.position.id.to_vec();
+        // The number of its turn.
+        id[13..21].copy_from_slice(&(u64::MAX - backlog + number).to_be_bytes());
+        copy.position.id = id.into();
+        // They were sent at 10,000 a second, until ten seconds ago.
+        copy.position.due = failing.position.due - 10_000 - (backlog - number) / 10;
+        copy
+    };
+    insert(&mut fleet, group, (0..backlog).map(copy).chain([failing.clone()]).collect());
+    let mut costs = StoreCosts::default();
+    (costs.row_written, costs.row_read) = (MS / 25, MS / 200);
+    fleet.store.set_costs(costs);
+    fleet.start(2);
+    fleet.text("k");
+    fleet
+}
+
+fn count_held(fleet: &mut Fleet) -> usize {
+    let mut held = Selection::default();
+    (held.limit, held.due_by) = (1_000_000, Some(1 << 40));
+    fleet.world.block_on(async {
+        let (group, _) = fleet.store.find("texts").await.unwrap().unwrap();
+        fleet.store.messages(group, &held).await.unwrap().messages.len()
+    })
+}
+
+/// How many orders some callers finish in 10 s. An order is a request that sends `width` messages, and ends with the last.
+fn orders_beside(backlog: u64, callers: u32, width: usize) -> u64 {
+    let mut fleet = with_backlog_to_hold(backlog);
+    let texts = fleet.caller.clone();
+    let order = async |caller: u32| {
+        let (end, receiver) = (Instant::now() + 10 * S, format!("to {caller}"));
+        let mut steps = Vec::from_iter((1..width).map(|n| tell(format!("to {caller} {n}"), &[])));
+        steps.push(tell(&receiver, &[append("x")]));
+        let (mut orders, mut revision) = (0, 0);
+        while Instant::now() < end {
+            texts.ask(&format!("from {caller}"), steps.clone(), 20 * S).await.unwrap();
+            revision = texts.read(&receiver, Some(revision), 20 * S).await.unwrap().revision;
+            orders += 1;
+        }
+        orders
+    };
+    let orders = fleet.world.block_on(async { join_all((0..callers).map(order)).await }).into_iter().sum();
+    // The first 2,048 move at once, and later pages must have followed.
+    assert!(count_held(&mut fleet) as u64 >= backlog.min(3_500), "the backlog stands still");
+    orders
+}
+
+#[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+fn a_million_messages_that_have_yet_to_be_held_cost_the_others_at_most_a_tenth() {
+    let loads = [(1, 1), (8, 1), (4, 100)];
+    let orders =
+        loads.map(|(callers, width)| [0, sized(100_000, 1_000_000)].map(|it| orders_beside(it, callers, width)));
+    assert!(orders.iter().all(|[alone, beside]| alone - alone / 10 <= *beside), "alone and beside them: {orders:?}");
+}
+
+#[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+fn a_retry_does_not_wait_until_its_backlog_is_held() {
+    let mut fleet = with_backlog_to_hold(15_000);
+    fleet.world.run_for(2 * S);
+    fleet.ask("k", &[append("+")]).unwrap();
+    // The message has failed five times at most, so its pause is 8 s at most.
+    fleet.drain_to(15_000, 8 * S + 2 * S);
+    fleet.ask("shop", &[plain("$")]).unwrap();
+    fleet.drain_to(0, 15 * S);
+    assert!(fleet.text("k") == format!("+1{}$", "x".repeat(15_000)));
+}
+
+#[test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+fn a_backlog_is_held_at_full_speed_for_another_sender_a_timer_or_a_sender_that_keeps_up() {
+    let timer = Step::Send("k".into(), vec![append("o")], MS);
+    for (sender, steps, text) in
+        [("other", vec![plain("o")], "o"), ("shop", vec![timer], "o"), ("shop", vec![plain("x"); 1_000], "")]
+    {
+        let mut fleet = with_backlog_to_hold(30_000);
+        fleet.world.run_for(2 * S);
+        fleet.ask(sender, &steps).unwrap();
+        // A page of 512 takes 70 ms, and a rest 1 s.
+        fleet.world.run_for(7 * S);
+        let left = fleet.pending() - count_held(&mut fleet);
+        assert_eq!((left, &*fleet.text("k")), (1, text), "{} of {sender}", steps.len());
+    }
 }

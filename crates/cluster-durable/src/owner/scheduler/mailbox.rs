@@ -16,6 +16,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::lanes::Lane;
+use super::pacing::{Look, Pacing};
 use super::sources::Kind;
 use crate::owner::admission::fair_queue::Arrival;
 use crate::store::{Message, Position};
@@ -110,6 +111,10 @@ pub(super) struct Mailbox {
     pub(super) released: BTreeSet<Lane>,
     /// The lane whose held messages the key's read is for.
     pub(super) reading: Option<Lane>,
+    /// Set while the key's messages are all held. It is boxed, because few keys have one.
+    pub(super) pacing: Option<Box<Pacing>>,
+    /// The look that the key's read is for.
+    pub(super) look: Option<Look>,
     /// The messages that have not started, in the order of their positions.
     waiting: VecDeque<Waiting>,
     /// The weight of `waiting`.
@@ -132,6 +137,8 @@ impl Mailbox {
             is_read_queued: false,
             released: BTreeSet::new(),
             reading: None,
+            pacing: None,
+            look: None,
             waiting: VecDeque::with_capacity(1),
             bytes: 0,
             unsettled: 0,

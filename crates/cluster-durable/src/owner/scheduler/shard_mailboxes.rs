@@ -27,13 +27,15 @@ use tokio::time::Instant;
 
 use super::cursors::Cursors;
 use super::floor::ShardFloor;
-use super::lanes::{BlockerId, Lane, Lanes};
+use super::lanes::{BlockerId, Clearance, Lane, Lanes};
 use super::mailbox::{Mailbox, Memory, Overflow, Phase};
+use super::pacing::{Look, Pacing};
 use super::retries::Mark;
 use super::run_slots::RunSlots;
 use super::sources::{Kind, Source, Sources};
 use super::withdrawals::{Scope, Status, Withdrawals};
 use super::{CrashCheck, Predecessor, Term, Time};
+use crate::encoding::format::millis;
 use crate::store::{Message, Page, Position, Scan, Scans};
 use crate::wire::extension::Hint;
 
@@ -179,7 +181,9 @@ impl ShardMailboxes {
     fn release(&mut self, lane: Lane, resources: &mut Resources) {
         let Some(key) = self.lanes.key_to_release(lane) else { return };
         let key = self.mailbox_for(&key, self.opened.instant, resources);
-        self.mailboxes.get_mut(&key).expect(HAS_MAILBOX).released.insert(lane);
+        let mailbox = self.mailboxes.get_mut(&key).expect(HAS_MAILBOX);
+        mailbox.released.insert(lane);
+        mailbox.pacing = None;
         let start = Position::before(self.term.shard, 0);
         self.leave_in_store(&key, &start, start.clone());
         self.advance_key(&key, resources);
@@ -259,10 +263,17 @@ impl ShardMailboxes {
             // The sender's clock may be ahead, so the read reaches as far as the hints do.
             call.now.plain = call.now.plain.max(self.cursors.latest_hint());
         }
+        let mut look_from = None;
         if let Some(key) = &source.key {
             let mailbox = self.mailboxes.get_mut(key).expect(HAS_MAILBOX);
             // A message that has not settled may be on its way into the queue.
             mailbox.reading = mailbox.released.first().copied().filter(|_| mailbox.is_settled());
+            let may_look = is_by_key && mailbox.released.is_empty() && mailbox.overflow.is_some();
+            let look = mailbox.pacing.as_mut().filter(|_| may_look).and_then(|pacing| {
+                let retries = self.lanes.blockers_of_key(key).into_iter().filter_map(|id| self.lanes.due_of(id));
+                pacing.plan(retries.filter(|due| *due <= time.now.earliest()), time.instant)
+            });
+            (mailbox.look, look_from) = look.unzip();
         }
         match source.key.as_ref().map(|key| &self.mailboxes[key]) {
             // A cursor also asks for the earlier messages of the keys that it finds, to detect a gap.
@@ -272,7 +283,7 @@ impl ShardMailboxes {
             Some(mailbox @ Mailbox { overflow: Some(overflow), .. }) => {
                 scan.after = match mailbox.reading {
                     Some(lane) => Position::before(self.term.shard, lane.first_due()),
-                    None => overflow.after.clone().max(self.start_of_reads()),
+                    None => look_from.unwrap_or_else(|| overflow.after.clone().max(self.start_of_reads())),
                 };
                 scan.limit = if is_by_key { limit.min(mailbox.rows_to_read()) } else { limit } as u32;
             }
@@ -319,6 +330,11 @@ impl ShardMailboxes {
         {
             return self.handle_queue_page(key, lane, page, time.instant, resources);
         }
+        if let Some(key) = &source.key
+            && let Some(look) = self.mailboxes.get_mut(key).expect(HAS_MAILBOX).look.take()
+        {
+            return self.handle_look(key, look, page, time, resources);
+        }
         let last = page.messages.last().map(|message| message.position.clone());
         // Only a read that began before a queue was known finds its rows.
         page.messages.retain(|message| !self.note_if_held(&message.key, &message.position, resources));
@@ -356,6 +372,30 @@ impl ShardMailboxes {
                     self.known_ids.insert(id);
                 }
                 Status::Valid | Status::Uncertain => break,
+            }
+        }
+        self.advance_key(key, resources);
+    }
+
+    /// Takes the due retries from a page behind a backlog that is being held. No order keeps those waiting.
+    fn handle_look(&mut self, key: &Arc<str>, look: Look, page: Page, time: Time, resources: &mut Resources) {
+        let mailbox = self.mailboxes.get_mut(key).expect(HAS_MAILBOX);
+        mailbox.is_read_queued = false;
+        if let (Look::AtNew, Some(pacing)) = (look, &mut mailbox.pacing) {
+            let is_blocked = |row: &Message| Lane::of(key, &row.position).is_some_and(|it| self.lanes.has_blocker(it));
+            let is_awaited = page.stop.is_some() || !page.messages.iter().all(is_blocked);
+            pacing.handle_new(page.messages.last().map(|row| &row.position), is_awaited);
+        }
+        for message in page.messages {
+            let id = message.position.id.clone();
+            if message.failures > 0
+                && message.key == **key
+                && time.now.lets_run(&message)
+                && !self.known_ids.contains(&id)
+                && matches!(self.withdrawals.status(key, &id), Status::Valid)
+                && mailbox.push(message, true, time.instant, &mut resources.memory).is_ok()
+            {
+                self.known_ids.insert(id);
             }
         }
         self.advance_key(key, resources);
@@ -494,7 +534,11 @@ impl ShardMailboxes {
             // The read has waited until all of the key's messages have settled, so that it returns none of them again.
             if mailbox.overflow.is_some() {
                 mailbox.is_read_queued = true;
-                resources.sources.push(Kind::Key, self.term, Some(Arc::clone(key)));
+                let may_rest = resources.is_by_key && mailbox.released.is_empty();
+                match mailbox.pacing.as_ref().filter(|_| may_rest).and_then(|pacing| pacing.finished_round()) {
+                    Some(began) => resources.sources.push_after_rest(self.term, Arc::clone(key), began),
+                    None => resources.sources.push(Kind::Key, self.term, Some(Arc::clone(key))),
+                }
             } else {
                 self.mailboxes.remove(key).expect(HAS_MAILBOX).remove(key, &mut resources.memory);
             }
@@ -504,6 +548,18 @@ impl ShardMailboxes {
     /// Takes the key's first message, with the bytes that it holds until it has settled.
     pub(super) fn start(&mut self, key: &str, resources: &mut Resources) -> (Message, usize) {
         self.mailboxes.get_mut(key).expect(HAS_MAILBOX).start(&mut resources.memory)
+    }
+
+    /// Counts the key's held messages in a row. A retry does not end the series.
+    pub(super) fn note_start(&mut self, message: &Message, clearance: Clearance, now: Instant) {
+        let Time { instant, now: clocks, .. } = self.opened;
+        let pacing = &mut self.mailboxes.get_mut(&*message.key).expect(HAS_MAILBOX).pacing;
+        if let Clearance::Hold(_) = clearance {
+            let present = || Position::before(self.term.shard, clocks.plain + millis(now - instant));
+            pacing.get_or_insert_with(|| Box::new(Pacing::new(present(), now))).count_held();
+        } else if message.failures == 0 {
+            *pacing = None;
+        }
     }
 
     pub(super) fn put_back(&mut self, message: Message, remaining: CrashCheck) {

@@ -19,6 +19,7 @@ use cluster_manager::failure::backoff::Doubling;
 use tokio::time::Instant;
 
 use super::Term;
+use super::pacing::rest_after;
 
 /// A call has only as many sources as get this many rows each.
 pub(crate) const ROWS_MIN: usize = 8;
@@ -79,6 +80,8 @@ pub(super) struct Sources {
     queues: [VecDeque<Source>; 4],
     /// The sources that pause, each with the time at which it rejoins its queue.
     delayed: Vec<(Instant, Source)>,
+    /// The keys whose rest is about to begin, each with the start of the work that it rests from.
+    tired: Vec<(Instant, Source)>,
     /// The index in `TURNS` that was served last.
     turn: usize,
 }
@@ -86,6 +89,12 @@ pub(super) struct Sources {
 impl Sources {
     pub(super) fn push(&mut self, kind: Kind, term: Term, key: Option<Arc<str>>) {
         self.enqueue(Source { kind, term, key, failures: 0, answers: 0, pages: 0 });
+    }
+
+    /// Queues a key after a rest. The work counts until the next call could begin, and so includes the wait for the rate limit.
+    pub(super) fn push_after_rest(&mut self, term: Term, key: Arc<str>, work_began: Instant) {
+        let source = Source { kind: Kind::Key, term, key: Some(key), failures: 0, answers: 0, pages: 0 };
+        self.tired.push((work_began, source));
     }
 
     fn enqueue(&mut self, source: Source) {
@@ -106,6 +115,7 @@ impl Sources {
     pub(super) fn remove(&mut self, term: Term) {
         self.queues.iter_mut().for_each(|queue| queue.retain(|source| source.term != term));
         self.delayed.retain(|(_, source)| source.term != term);
+        self.tired.retain(|(_, source)| source.term != term);
     }
 
     /// Reads a source again after a pause, because its page was out of date.
@@ -144,6 +154,8 @@ impl Sources {
         may_repeat_shards: bool,
         may_read: impl Fn(Kind) -> bool,
     ) -> Option<Batch> {
+        let rest = |(began, source): (Instant, Source)| (now + rest_after(now - began), source);
+        self.delayed.extend(self.tired.drain(..).map(rest));
         for (_, source) in Vec::from_iter(self.delayed.extract_if(.., |(at, _)| *at <= now)) {
             self.enqueue(source);
         }

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use cluster_manager::types::{Draws, Seed};
 
 use super::*;
-use crate::encoding::message_id::{PLAIN_MESSAGE, numbered};
+use crate::encoding::message_id::{PLAIN_MESSAGE, Sender, numbered, sent_by};
 use crate::owner::admission::batch_size::BatchSizer;
 use crate::store::Scan;
 
@@ -295,4 +295,52 @@ fn a_backlog_that_never_moves_keeps_to_the_bound_on_memory_and_a_new_message_is_
         assert!(started.iter().any(|message| message.key == "new"));
         assert!(started.iter().all(|message| message.key != "long" || message.position == first_long));
     }
+}
+
+#[test]
+fn only_the_failing_messages_beyond_the_limit_are_overtaken_and_only_until_there_is_room() {
+    let mut world = World::new(8, true);
+    world.scheduler.blockers_max = 2;
+    // The queues lie in the past.
+    world.tick = lanes::HELD_END / TICK_MS;
+    let other_shard = Term { shard: 1, ..TERM };
+    world.scheduler.open(other_shard, Predecessor::Other, world.time());
+    let due = world.time().now.plain;
+    let of = |sender: u8, turn: u64, failures: u32| {
+        let position = Position { shard: 0, due, id: sent_by(Sender([sender; _]), 1, turn, 0).into() };
+        Message { position, key: "k".into(), failures, body: vec![0; 16].into() }
+    };
+    let [elsewhere, within, beyond] = [0, 1, 2].map(|sender| of(sender, 1, 1));
+    world.scheduler.handle_surveyed(other_shard, &elsewhere);
+    world.scheduler.end_survey(TERM);
+    world.scheduler.block(TERM, &within);
+    world.scheduler.block(TERM, &beyond);
+    let mut turn = 1;
+    // Whether the next message of each of the two is held, and what health says of its failing one.
+    let mut outcomes = |world: &mut World| {
+        [(1, &within), (2, &beyond)].map(|(sender, failing)| {
+            turn += 1;
+            let mut later = of(sender, turn, 0);
+            later.position.due = world.time().now.plain;
+            world.rows = BTreeMap::from([(later.position.clone(), later.clone())]);
+            (0..30).for_each(|_| world.step(64));
+            let now = world.time().instant;
+            let Run { message, clearance, ticket, .. } = world.scheduler.next_run(now).unwrap();
+            assert_eq!(message, later);
+            world.rows.clear();
+            world.scheduler.handle_staged(&ticket, now);
+            world.scheduler.handle_settled(ticket);
+            (matches!(clearance, Clearance::Hold(_)), world.scheduler.successors(TERM, failing))
+        })
+    };
+    assert_eq!(outcomes(&mut world), [(true, Successors::Wait), (false, Successors::Overtake)]);
+
+    // At the limit, a known one still moves to its next attempt.
+    let retry = Message { position: Position { due: due + 60_000, ..within.position.clone() }, ..within.clone() };
+    world.scheduler.block(TERM, &retry);
+    assert_eq!(world.scheduler.shards[&0].lanes.due_of(BlockerId::of(&within).unwrap()), Some(due + 60_000));
+
+    world.scheduler.close(other_shard);
+    world.scheduler.block(TERM, &beyond);
+    assert_eq!(outcomes(&mut world), [(true, Successors::Wait); 2]);
 }
