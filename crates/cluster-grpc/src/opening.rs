@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use cluster_manager::pool::link::LinkStream;
-use cluster_manager::{Cluster, Headers, NodeId};
+use cluster_manager::{Cluster, Headers, NodeId, StreamOptions};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
@@ -31,7 +31,8 @@ pub(crate) async fn open(
     let time_left = || ends.map(|ends| ends.saturating_duration_since(Instant::now()));
     let dial = async |node: NodeId| {
         let timeout = time_left().unwrap_or(CONNECT_TIMEOUT);
-        let opened = cluster.open_stream_with(&node, CHANNEL, headers.clone(), ends, timeout).await;
+        let options = StreamOptions::new(timeout).with_headers(headers.clone()).with_deadline(ends);
+        let opened = cluster.open_stream(&node, CHANNEL, options).await;
         (node, opened)
     };
     let (mut untried, mut dials) = (members.clone().into_iter(), FuturesUnordered::new());

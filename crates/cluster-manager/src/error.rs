@@ -1,6 +1,6 @@
 //! Why a node did not start, did not join, or did not reach a member.
 
-use cluster_pool::{BindError, Fate, HandlerError, PeerError, PkiError, Rejected, TypedError, in_words};
+use cluster_pool::{BindError, CallError, Fate, HandlerError, PeerError, PkiError, Rejected, TypedError, in_words};
 use cluster_types::{Blame, Blamed, IdError, MetadataError, NodeId};
 
 use crate::config::InvalidConfig;
@@ -241,6 +241,36 @@ pub enum MessageError {
         /// The replica.
         node: NodeId,
     },
+    /// A streaming call failed after it was opened.
+    #[error(transparent)]
+    Call(Box<CallError>),
+}
+
+impl From<CallError> for MessageError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Peer(error) => Self::Peer(error),
+            CallError::NotQueued(rejected) => Self::Rejected(rejected),
+            other => Self::Call(Box::new(other)),
+        }
+    }
+}
+
+/// The result has the same fate, except for a value that cannot be encoded, which counts as maybe delivered there.
+impl From<MessageError> for CallError {
+    fn from(error: MessageError) -> Self {
+        match error {
+            MessageError::Call(error) => *error,
+            MessageError::Peer(error) => Self::Peer(error),
+            MessageError::Rejected(rejected) => Self::NotQueued(rejected),
+            MessageError::Typed(source) | MessageError::Unreadable { source, .. } => Self::Typed(source),
+            MessageError::NotAMember { .. } => Self::Unreachable(error.to_string()),
+            MessageError::Abandoned { .. } => Self::CutShort(error.to_string()),
+            MessageError::InvalidName(_) | MessageError::Myself | MessageError::ShuttingDown => {
+                Self::Refused(error.to_string())
+            }
+        }
+    }
 }
 
 impl MessageError {
@@ -249,6 +279,7 @@ impl MessageError {
     pub const fn fate(&self) -> Fate {
         match self {
             Self::Peer(error) => error.fate(),
+            Self::Call(error) => error.fate(),
             Self::Unreadable { .. } | Self::Abandoned { .. } => Fate::MaybeDelivered,
             Self::NotAMember { .. }
             | Self::InvalidName(_)
@@ -276,6 +307,7 @@ impl MessageError {
         match self {
             Self::NotAMember { .. } => true,
             Self::Peer(error) => error.is_unreachable(),
+            Self::Call(error) => error.is_unreachable(),
             _ => false,
         }
     }
@@ -286,6 +318,7 @@ impl MessageError {
     pub fn is_overloaded(&self) -> bool {
         match self {
             Self::Peer(error) => error.is_overloaded(),
+            Self::Call(error) => error.is_overloaded(),
             Self::Rejected(rejected) => matches!(rejected.reason, cluster_pool::peer::RejectReason::Full { .. }),
             _ => false,
         }
@@ -294,10 +327,11 @@ impl MessageError {
     /// Whether the two sides have different types for the request or its reply: unlike after a handler's rejection,
     /// asking that member again does not help.
     #[must_use]
-    pub const fn is_mismatch(&self) -> bool {
+    pub fn is_mismatch(&self) -> bool {
         match self {
             Self::Unreadable { .. } => true,
             Self::Peer(error) => error.is_mismatch(),
+            Self::Call(error) => error.is_mismatch(),
             _ => false,
         }
     }
@@ -305,8 +339,12 @@ impl MessageError {
     /// Whether the member has no handler for the request, for example because it runs an older version of your program.
     /// The request was not handled, and another member may take it.
     #[must_use]
-    pub const fn is_unsupported(&self) -> bool {
-        matches!(self, Self::Peer(error) if error.is_unsupported())
+    pub fn is_unsupported(&self) -> bool {
+        match self {
+            Self::Peer(error) => error.is_unsupported(),
+            Self::Call(error) => error.is_unsupported(),
+            _ => false,
+        }
     }
 }
 
@@ -317,6 +355,7 @@ impl Blamed for MessageError {
             Self::Rejected(e) => e.blame(),
             Self::Typed(e) | Self::Unreadable { source: e, .. } => e.blame(),
             Self::Peer(e) => e.blame(),
+            Self::Call(e) => e.blame(),
             Self::Abandoned { .. } => Blame::EnvironmentFailed,
         }
     }

@@ -91,12 +91,13 @@ pub use cluster_gossip::keys::{KeyBatch, KeyChange, KeyError, MemberKeys};
 pub use cluster_gossip::views::{ViewChange, ViewId};
 pub use cluster_gossip::{BroadcastError, ForgetError, Grounds, MemberTable, Probing, SharedNodeRegistry, SwimStats};
 pub use cluster_pool::{
-    Authority, CallError, Channel, ChannelTaken, Compression, ConnectionConfig, ConnectionManager, Context,
-    Credentials, Encoding, Fate, HandlerError, HeaderError, Headers, ItemReceiver, ItemSender, LinkStream, Message,
-    MessageHandler, OrderKey, Outcome, Peer, PeerConfig, PeerError, PeerReport, Pki, PkiError, Priority, Receipt,
-    Received, Reply, Request, RequestHandler, Resolver, Retry, Router, Stall, StallKind, StreamHandler, StreamingCall,
-    SystemResolver, Ticket, Token, TokenError, TokenSource, Tokens, TraceParent, TypedError, TypedMessage,
-    TypedRequest, message_fn, request_fn, stream_fn, streaming_fn, typed_message_fn, typed_request_fn,
+    Authority, Bytes, CallError, CallHalves, Channel, ChannelTaken, Compression, ConnectionConfig, ConnectionManager,
+    Context, Credentials, Encoding, Fate, HandlerError, HeaderError, Headers, ITEM_LEN_MAX, ItemReceiver, ItemSender,
+    LinkStream, Message, MessageHandler, OrderKey, Outcome, Peer, PeerConfig, PeerError, PeerReport, Pki, PkiError,
+    Priority, Receipt, Received, Reply, Request, RequestHandler, Resolver, Retry, RetryError, Router, RouterBuilder,
+    Stall, StallKind, StreamHandler, StreamOptions, StreamingCall, SystemResolver, Ticket, Token, TokenError,
+    TokenSource, Tokens, TraceParent, TypedError, TypedMessage, TypedRequest, message_fn, request_fn, stream_fn,
+    streaming_fn, typed_message_fn, typed_request_fn,
 };
 pub use cluster_types::{
     Accusation, Blame, Blamed, ClusterName, Delivery, Event, EventKind, Evidence, Facts, Feature, Features, Finding,

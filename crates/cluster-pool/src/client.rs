@@ -39,6 +39,7 @@ mod retry;
 mod retry_budget;
 mod table;
 
+use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,11 +67,12 @@ pub use retry::{MaybeUnsent, Retry};
 pub use retry_budget::RetryBudget;
 pub use table::MemberHost;
 
+use crate::message::Channel;
 use crate::pool::renewal::Renewal;
 use crate::pool::{ConnectionPool, NoStreams, PoolStats, Serving};
 use crate::resolver::{Resolver, SystemResolver};
 use crate::wire::hello::Hello;
-use attempts::Attempts;
+pub(crate) use attempts::Attempts;
 use driver::{Driver, sleep_until_some};
 pub(crate) use need::Need;
 use options::CallOptions;
@@ -148,8 +150,8 @@ struct Inner {
 /// # Avoided hosts
 /// [`AvoidReason`] lists why a host is avoided. A successful trial call restores the host. So does a new process at its
 /// address, unless the application has marked the host. The caller's mistakes and the client's own limits never count
-/// against a host. A stream counts only through [`ManagedConnection::track`], or inside
-/// [`execute_with_retry`](Self::execute_with_retry).
+/// against a host. A stream counts only if it is from [`open_call`](Self::open_call), through
+/// [`ManagedConnection::track`], or inside [`execute_with_retry`](Self::execute_with_retry).
 ///
 /// A host that fails only some calls, such as its writes, is compared with the others. It takes eight or more errors or
 /// timeouts to avoid it, and errors that are as frequent on the other hosts do not. The time doubles as for other
@@ -344,11 +346,6 @@ impl ConnectionManager {
         Ok(())
     }
 
-    /// Returns a connection, as dropping it does.
-    pub fn return_connection(&self, connection: ManagedConnection) {
-        drop(connection);
-    }
-
     /// Avoids a node for a while, for callers that know more about its health than the connection does. Returns whether
     /// the node is known here.
     pub fn mark_node_unhealthy(&self, node: &NodeId) -> bool {
@@ -386,7 +383,7 @@ impl ConnectionManager {
         retry: Retry,
         operation: impl FnMut(Arc<ManagedConnection>) -> D,
     ) -> Result<T, RetryError<E>> {
-        Attempts::new(&self.0, retry, need)
+        Attempts::new(Cow::Borrowed(&self.0), retry, need)
             .run(operation)
             .await
             .inspect_err(|_| self.0.inner.account.lock().metrics.failed += 1)
@@ -404,10 +401,15 @@ impl ConnectionManager {
         may_retry: bool,
         operation: impl FnMut(ManagedConnection) -> D,
     ) -> Result<T, RetryError<E>> {
-        Attempts::new(&self.0, Retry::WhenUnsent, Need::Stream)
+        Attempts::new(Cow::Borrowed(&self.0), Retry::WhenUnsent, Need::Stream)
             .run_stream(may_retry, operation)
             .await
             .inspect_err(|_| self.0.inner.account.lock().metrics.failed += 1)
+    }
+
+    /// The attempts of a streaming call, which ends at `ends`.
+    pub(crate) fn attempts_of_call(&self, channel: Channel, retry: Retry, ends: Option<Instant>) -> Attempts<'static> {
+        Attempts::new(Cow::Owned(self.0.clone()), retry, Need::Call(channel)).until(ends)
     }
 
     /// Every host, with the node that answers there and its health.

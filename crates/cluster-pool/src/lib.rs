@@ -37,7 +37,7 @@ mod wire;
 
 // These paths are for users. Inside the crate, an import names the folder that an item lies in.
 pub use handler::context;
-pub use message::encoding;
+pub use message::{StreamOptions, encoding};
 pub use wire::{frame, hello};
 #[doc(hidden)]
 pub use {flow::limiter, sync::any_executor};
@@ -66,9 +66,11 @@ pub mod identity {
 }
 
 #[doc(inline)]
-pub use calls::{CallError, ItemReceiver, ItemSender, StreamingCall, streaming_fn};
+pub use calls::{CallError, CallHalves, ITEM_LEN_MAX, ItemReceiver, ItemSender, StreamingCall, streaming_fn};
 #[doc(inline)]
-pub use client::{ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry, RetryBudget};
+pub use client::{
+    ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry, RetryBudget, RetryError,
+};
 #[doc(inline)]
 pub use context::Context;
 #[doc(inline)]
@@ -100,8 +102,8 @@ pub use quic::{BindError, Congestion, OverTcp, QuicConfig, QuicTransport};
 pub use resolver::{Resolver, SystemResolver};
 #[doc(inline)]
 pub use router::{
-    ChannelTaken, Handled, HandlerError, MessageHandler, RequestHandler, Router, Stall, StallKind, StreamHandler,
-    message_fn, request_fn, stream_fn,
+    ChannelTaken, Handled, HandlerError, MessageHandler, RequestHandler, Router, RouterBuilder, Stall, StallKind,
+    StreamHandler, message_fn, request_fn, stream_fn,
 };
 pub use spawn::{RuntimeSpawner, SpannedSpawner, Spawner, Task};
 pub use transport::{

@@ -15,6 +15,7 @@ mod outcome;
 mod priority;
 mod request;
 pub(crate) mod spans;
+mod stream_options;
 mod trace_context;
 
 use std::fmt;
@@ -33,6 +34,7 @@ pub use outcome::{NotSent, Outcome, Receipt, Ticket, Unknown};
 pub use priority::Priority;
 pub(crate) use priority::{KEYED_LANE, LANES, PriorityRotation};
 pub use request::Request;
+pub use stream_options::StreamOptions;
 pub use trace_context::{TraceParent, TraceParentError};
 
 /// Selects the receiver's handler for a message: a number that both sides agree on, 16 bits on the wire.

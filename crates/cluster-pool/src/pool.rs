@@ -59,6 +59,7 @@ pub use event::{DialTarget, InboundRequest, NoStreams, PoolEvent, Serving, Strea
 pub use lease::Lease;
 pub use limit_counters::LimitsReached;
 pub use stats::{PeerStats, PoolStats};
+pub(crate) use tasks::heartbeat::close_if_silent;
 pub use too_old::TooOldPeers;
 
 use crate::flow::finisher::Finisher;

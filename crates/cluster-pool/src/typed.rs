@@ -119,7 +119,7 @@ fn undecodable<T>(error: Undecodable, bytes: &[u8]) -> TypedError {
 
 /// How a handler refuses a body. After a mismatch, a client tries other servers, which may run another version. That
 /// would not help a value that is too deep.
-fn refusal(unreadable: &TypedError) -> HandlerError {
+pub(crate) fn refusal(unreadable: &TypedError) -> HandlerError {
     match unreadable {
         TypedError::TooDeep { .. } => HandlerError::TooLarge(unreadable.to_string()),
         _ => HandlerError::mismatch(unreadable.to_string()),

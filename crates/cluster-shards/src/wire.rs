@@ -4,7 +4,9 @@
 use std::io;
 use std::time::Duration;
 
-use cluster_manager::{Channel, Cluster, Encoding, Headers, LinkStream, MessageError, NodeId, TypedRequest};
+use cluster_manager::{
+    Channel, Cluster, Encoding, Headers, LinkStream, MessageError, NodeId, StreamOptions, TypedRequest,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
@@ -119,7 +121,7 @@ pub(crate) async fn probe<T: DeserializeOwned>(
     purpose: &Purpose,
     limit: Duration,
 ) -> Result<T, ProbeError> {
-    let opened = cluster.open_stream_with(to, channel, header(purpose), None, limit).await;
+    let opened = cluster.open_stream(to, channel, StreamOptions::new(limit).with_headers(header(purpose))).await;
     let mut stream = opened.map_err(ProbeError::NotOpened)?;
     let exchange = async {
         // The reply may be there even if the other side has stopped reading.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::pool::{ConnectionManager, ManagedConnection};
-use cluster_manager::{Headers, ItemReceiver, NodeId, Request};
+use cluster_manager::{ItemReceiver, NodeId, Request, Retry};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -161,9 +161,9 @@ impl Client {
     /// # Cancel safety
     /// Safe.
     pub async fn watch(&self, prefix: impl Into<String>) -> Result<ItemReceiver<Seen>, Failure> {
-        let connection = self.connections.get_connection().await?;
-        let (mut asked, seen) = connection.open_call::<Watched>(Headers::new(), None, ATTEMPT).await?;
+        let (mut asked, seen) = self.connections.open_call::<Watched>(None, Retry::WhenUnsent, ATTEMPT).await?;
         asked.send(&prefix.into()).await?;
+        asked.finish();
         Ok(seen)
     }
 

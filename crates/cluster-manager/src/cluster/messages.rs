@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_pool::calls::UntypedCall;
 use cluster_pool::link::LinkStream;
 use cluster_pool::{
-    Channel, Headers, ItemReceiver, ItemSender, Message, Peer, Priority, Reply, Request, Router, StreamingCall, Ticket,
+    CallHalves, Channel, Message, Peer, Priority, Reply, Request, Router, StreamOptions, StreamingCall, Ticket,
     TypedMessage, TypedRequest,
 };
 use cluster_types::NodeId;
 use futures_util::future::BoxFuture;
-use tokio::time::Instant;
 use tracing::Instrument;
 
 use super::Cluster;
@@ -160,12 +160,12 @@ impl Cluster {
 
 /// # Streams
 impl Cluster {
-    /// Starts a [streaming call](StreamingCall), in which both sides send items. `lasts` limits its duration; inside a
-    /// handler, the call also ends when the deadline of the request being handled passes. `timeout` limits the wait for
-    /// a link.
+    /// Starts a [streaming call](StreamingCall) with a member, which may be this node. `lasts` limits its duration;
+    /// inside a handler, the call also ends at that handler's deadline. `options` is the longest wait for a link, or
+    /// [`StreamOptions`] with headers and more.
     ///
     /// # Errors
-    /// As for [`open_stream`](Self::open_stream). The [receiver](ItemReceiver::next) reports how the call ended.
+    /// As for [`open_stream`](Self::open_stream). The two halves report how the call has ended.
     ///
     /// # Cancel safety
     /// Safe.
@@ -173,12 +173,25 @@ impl Cluster {
         &self,
         node: &NodeId,
         lasts: Option<Duration>,
-        timeout: Duration,
-    ) -> Result<(ItemSender<C::Request>, ItemReceiver<C::Reply>), MessageError> {
-        // A duration too long for the clock means no deadline.
-        let ends = lasts.and_then(|span| Instant::now().checked_add(span));
-        let stream = self.open_stream_with(node, C::CHANNEL, Headers::new(), ends, timeout).await?;
-        Ok(cluster_pool::calls::begin::<C>(stream, ends))
+        options: impl Into<StreamOptions>,
+    ) -> Result<CallHalves<C>, MessageError> {
+        let options = options.into().lasting(lasts);
+        Ok(self.open_untyped(node, C::CHANNEL, options).await?.typed::<C>())
+    }
+
+    pub(super) async fn open_untyped(
+        &self,
+        node: &NodeId,
+        channel: Channel,
+        options: StreamOptions,
+    ) -> Result<UntypedCall, MessageError> {
+        match self.0.peers.own(node) {
+            Some(own) => Ok(cluster_pool::calls::traits::Requester::open_untyped(&own, channel, options).await?),
+            None => {
+                Ok(cluster_pool::calls::traits::Requester::open_untyped(&self.0.peers.get(node)?, channel, options)
+                    .await?)
+            }
+        }
     }
 
     /// Opens a stream to the handler of a channel at a member, which may be this node. It shares the link with messages
@@ -187,8 +200,10 @@ impl Cluster {
     /// Call `shutdown` on the stream when its data is complete. If you drop the stream without that, the reader gets an
     /// error, and may not get bytes that you have already flushed.
     ///
+    /// `options` is the longest wait for a link, or [`StreamOptions`] with headers and more.
+    ///
     /// # Errors
-    /// There is no such live member, or no link to it within `timeout`.
+    /// There is no such live member, or no link to it in time.
     ///
     /// # Cancel safety
     /// Safe.
@@ -196,30 +211,12 @@ impl Cluster {
         &self,
         node: &NodeId,
         channel: Channel,
-        timeout: Duration,
+        options: impl Into<StreamOptions>,
     ) -> Result<LinkStream, MessageError> {
-        self.open_stream_with(node, channel, Headers::new(), None, timeout).await
-    }
-
-    /// As [`open_stream`](Self::open_stream), with headers and a deadline, `ends`: the handler knows the deadline and
-    /// is stopped when it passes.
-    ///
-    /// # Errors
-    /// As for [`open_stream`](Self::open_stream).
-    ///
-    /// # Cancel safety
-    /// Safe.
-    pub async fn open_stream_with(
-        &self,
-        node: &NodeId,
-        channel: Channel,
-        headers: Headers,
-        ends: Option<Instant>,
-        timeout: Duration,
-    ) -> Result<LinkStream, MessageError> {
+        let options = options.into();
         match self.0.peers.own(node) {
-            Some(own) => Ok(own.open_stream(channel, headers, ends, timeout).await?),
-            None => Ok(self.0.peers.get(node)?.open_stream_with(channel, headers, ends, timeout).await?),
+            Some(own) => Ok(own.open_stream(channel, options.headers, options.deadline, options.timeout).await?),
+            None => Ok(self.0.peers.get(node)?.open_stream(channel, options).await?),
         }
     }
 
@@ -240,9 +237,6 @@ impl Cluster {
         channel: Channel,
         timeout: Duration,
     ) -> Result<LinkStream, MessageError> {
-        match self.0.peers.own(node) {
-            Some(own) => Ok(own.open_stream(channel, Headers::new(), None, timeout).await?),
-            None => Ok(self.0.peers.get(node)?.open_bulk(channel, timeout).await?),
-        }
+        self.open_stream(node, channel, StreamOptions::new(timeout).bulk()).await
     }
 }

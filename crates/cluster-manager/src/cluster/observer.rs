@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cluster_pool::{
     CallError, Channel, ConnectionManager, Context, HandlerError, Headers, ItemReceiver, ItemSender, ManagedConnection,
-    Router, StreamingCall, stream_fn, streaming_fn,
+    Router, StreamOptions, StreamingCall, stream_fn, streaming_fn,
 };
 use cluster_types::{Facts, Incarnation, Life, Metadata, NodeId, State};
 use futures_util::FutureExt;
@@ -388,7 +388,8 @@ struct Observed {
 
 impl Observed {
     async fn open(connection: ManagedConnection, headers: Headers) -> Result<Self, CallError> {
-        let (asked, updates) = connection.open_call::<Observe>(headers, None, CONNECT_TIMEOUT).await?;
+        let options = StreamOptions::new(CONNECT_TIMEOUT).with_headers(headers);
+        let (asked, updates) = connection.open_call::<Observe>(None, options).await?;
         asked.finish();
         Ok(Self { node: connection.node().clone(), updates })
     }

@@ -2,10 +2,10 @@
 //!
 //! | trait | to | implemented by |
 //! |---|---|---|
-//! | [`Messenger`] | send and ask by name, and shut down | [`Cluster`] |
+//! | [`Messenger`] | send, ask and stream by name, and shut down | [`Cluster`] |
 //! | [`NodeRegistry`] | list and look up members, and subscribe to their events | [`Cluster`], [`SharedNodeRegistry`](crate::SharedNodeRegistry) |
 //! | [`MemberWatch`] | follow the live members | a node's [`Watch`], [`Observer`] |
-//! | [`Requester`] | send a request to one destination | [`Peer`](crate::Peer), [`ConnectionManager`](crate::ConnectionManager), [`Own`](cluster_pool::Own) |
+//! | [`Requester`] | make requests and streaming calls to one destination | [`Peer`](crate::Peer), [`ConnectionManager`](crate::ConnectionManager), [`Own`](cluster_pool::Own) |
 //! | [`Pool`] | get a connection for an address | [`ConnectionPool`](cluster_pool::ConnectionPool) |
 //! | [`HealthMonitor`] | report your own heartbeats, and check for suspects | [`HealthChecker`](cluster_gossip::HealthChecker) |
 //!
@@ -47,7 +47,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_pool::{Message, Reply, Request, Ticket, TypedMessage, TypedRequest};
+use cluster_pool::{
+    CallHalves, Channel, Message, Reply, Request, StreamOptions, StreamingCall, Ticket, TypedMessage, TypedRequest,
+};
 use cluster_types::{Member, NodeId};
 
 use super::live::{Change, Watch};
@@ -60,6 +62,7 @@ use crate::error::MessageError;
 pub use cluster_gossip::traits::{HealthMonitor, NodeRegistry};
 #[cfg(feature = "mock")]
 pub use cluster_gossip::traits::{MockHealthMonitor, MockNodeRegistry};
+pub use cluster_pool::calls::UntypedCall;
 #[cfg(feature = "mock")]
 pub use cluster_pool::calls::traits::{MockPool, MockRequester};
 pub use cluster_pool::calls::traits::{Pool, Requester, RequesterExt};
@@ -92,6 +95,21 @@ pub trait Messenger: Send + Sync + Debug {
     /// Safe, as [`Cluster::call`] is.
     async fn call(&self, node: &NodeId, request: Request) -> Result<Reply, MessageError>;
 
+    /// Starts a streaming call with a member, for [`open_call`](MessengerExt::open_call). A mock returns
+    /// [`UntypedCall::served_by`].
+    ///
+    /// # Errors
+    /// There is no such live member, or no link to it in time.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    async fn open_untyped(
+        &self,
+        node: &NodeId,
+        channel: Channel,
+        options: StreamOptions,
+    ) -> Result<UntypedCall, MessageError>;
+
     /// Leaves the cluster and ends the node, as [`Cluster::shutdown`] does. A mock returns
     /// [`ShutdownReport::for_test`].
     ///
@@ -100,8 +118,9 @@ pub trait Messenger: Send + Sync + Debug {
     async fn shutdown(&self, timeout: Duration) -> ShutdownReport;
 }
 
-/// Typed messages and requests for every [`Messenger`]. A mock sees them as [`send`](Messenger::send) and
-/// [`call`](Messenger::call), and can decode them with [`Message::read`] and [`Request::read`].
+/// Typed messages, requests and streaming calls for every [`Messenger`]. A mock sees them as [`send`](Messenger::send),
+/// [`call`](Messenger::call) and [`open_untyped`](Messenger::open_untyped). It can decode the first two with
+/// [`Message::read`] and [`Request::read`].
 ///
 /// Unlike [`Cluster::tell`] and [`Cluster::ask`], these encode the value before they wait for room to send it.
 pub trait MessengerExt: Messenger {
@@ -138,6 +157,22 @@ pub trait MessengerExt: Messenger {
             reply.read::<R>().map_err(|source| MessageError::Unreadable { node: node.clone(), source })
         }
     }
+
+    /// Starts a streaming call, as [`Cluster::open_call`] does.
+    ///
+    /// # Errors
+    /// As for [`open_untyped`](Messenger::open_untyped). The two halves report how the call has ended.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    fn open_call<C: StreamingCall>(
+        &self,
+        node: &NodeId,
+        lasts: Option<Duration>,
+        options: impl Into<StreamOptions> + Send,
+    ) -> impl Future<Output = Result<CallHalves<C>, MessageError>> + Send {
+        async move { Ok(self.open_untyped(node, C::CHANNEL, options.into().lasting(lasts)).await?.typed::<C>()) }
+    }
 }
 
 impl<T: Messenger + ?Sized> MessengerExt for T {}
@@ -154,6 +189,15 @@ impl Messenger for Cluster {
 
     async fn call(&self, node: &NodeId, request: Request) -> Result<Reply, MessageError> {
         Self::call(self, node, request).await
+    }
+
+    async fn open_untyped(
+        &self,
+        node: &NodeId,
+        channel: Channel,
+        options: StreamOptions,
+    ) -> Result<UntypedCall, MessageError> {
+        Self::open_untyped(self, node, channel, options).await
     }
 
     async fn shutdown(&self, timeout: Duration) -> ShutdownReport {
@@ -173,6 +217,15 @@ impl<T: Messenger + ?Sized> Messenger for Arc<T> {
 
     async fn call(&self, node: &NodeId, request: Request) -> Result<Reply, MessageError> {
         T::call(self, node, request).await
+    }
+
+    async fn open_untyped(
+        &self,
+        node: &NodeId,
+        channel: Channel,
+        options: StreamOptions,
+    ) -> Result<UntypedCall, MessageError> {
+        T::open_untyped(self, node, channel, options).await
     }
 
     async fn shutdown(&self, timeout: Duration) -> ShutdownReport {

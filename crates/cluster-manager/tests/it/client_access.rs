@@ -84,7 +84,7 @@ async fn a_client_reaches_no_handler_by_default() {
         assert_eq!((error.fate(), error.is_unsupported()), (Fate::NotSent, true));
     }
     let connection = client.get_connection().await.unwrap();
-    let (mut asked, mut items) = connection.open_call::<Dump>(Headers::new(), None, S).await.unwrap();
+    let (mut asked, mut items) = connection.open_call::<Dump>(None, S).await.unwrap();
     asked.send(&1).await.unwrap();
     let error = items.next().await.unwrap_err();
     assert!(error.to_string().contains("`Router::open_to_clients(Channel(2))`"), "{error}");
@@ -130,7 +130,7 @@ async fn opening_a_channel_opens_no_other_and_ends_its_problem() {
     let client = client(&net, "app").await;
     let dump = async || {
         let connection = client.get_connection().await.unwrap();
-        let (_asked, mut items) = connection.open_call::<Dump>(Headers::new(), None, S).await?;
+        let (_asked, mut items) = connection.open_call::<Dump>(None, S).await?;
         items.next().await
     };
     dump().await.unwrap_err();

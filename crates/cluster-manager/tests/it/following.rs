@@ -11,7 +11,7 @@ use std::sync::Arc;
 use cluster_manager::metrics::CLIENT_TABLE;
 use cluster_manager::pool::client::AvoidReason;
 use cluster_manager::pool::{ClientError, RetryBudget};
-use cluster_manager::{ConnectionConfig, Headers, MemberInfo, Metadata, Metrics, Observer, Retry, follow_members};
+use cluster_manager::{ConnectionConfig, MemberInfo, Metadata, Metrics, Observer, Retry, follow_members};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -93,7 +93,7 @@ async fn a_draining_member_finishes_its_calls_and_streams() {
         let client = rig.follower().await;
         assert_eq!(in_use(&client).await, "abc");
         let connection = client.get_connection_preferring(&leaver.parse().unwrap()).await.unwrap();
-        let (mut send, mut echoes) = connection.open_call::<Echo>(Headers::new(), None, S).await.unwrap();
+        let (mut send, mut echoes) = connection.open_call::<Echo>(None, S).await.unwrap();
         let calls = join_all((0..3).map(|_| call(&client, Retry::WhenUnsent, 3_000, 5 * S)));
         let leaving = async {
             sleep(10 * MS).await;

@@ -277,7 +277,7 @@ async fn nor_are_streaming_calls_that_it_does_not_know() {
     let client = net.client("shop", ConnectionConfig::new(["a:7946"])).await.unwrap();
     for _ in 0..10 {
         let scan = client.execute_with_retry(Retry::WhenUnsent, |node| async move {
-            let (_items, mut replies) = node.open_call::<Scan>(Headers::new(), None, S).await?;
+            let (_items, mut replies) = node.open_call::<Scan>(None, S).await?;
             replies.next().await
         });
         assert!(scan.await.unwrap_err().is_unsupported());

@@ -2,10 +2,10 @@
 //!
 //! | trait | to | implemented by |
 //! |---|---|---|
-//! | [`Requester`] | send a request to one destination | [`Peer`], [`ConnectionManager`], [`Own`], and the connections of a [`Pool`] |
+//! | [`Requester`] | make requests and streaming calls to one destination | [`Peer`], [`ConnectionManager`], [`Own`], and the connections of a [`Pool`] |
 //! | [`Pool`] | get a connection for an address | [`ConnectionPool`] |
 //!
-//! [`RequesterExt`] adds typed requests to every requester. The feature `mock` adds `MockRequester` and `MockPool`.
+//! [`RequesterExt`] adds typed requests and streaming calls to every requester. The feature `mock` adds `MockRequester` and `MockPool`.
 //!
 //! A call through a trait boxes its future. The types' own methods do not use the traits.
 //!
@@ -49,12 +49,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::Instant;
 
+use super::caller::UntypedCall;
 use super::error::CallError;
+use super::{CallHalves, StreamingCall};
 use crate::client::{ConnectionManager, Need, Retry, RetryError};
 use crate::flow::read_budget::MESSAGE_LEN_MAX;
-use crate::handler::context::{inherit_deadline, inherit_trace};
-use crate::message::Request;
+use crate::handler::context::{inherit_deadline, inherit_optional_deadline, inherit_trace};
+use crate::message::{Channel, Request, StreamOptions};
 use crate::peer::requests::exchange::exchange;
+use crate::peer::requests::streams::StreamRequest;
 use crate::peer::to_self::Own;
 use crate::peer::{Peer, PeerConfigError, PeerError, Reply};
 use crate::pool::{ConnectionPool, Lease, PoolError};
@@ -75,9 +78,19 @@ pub trait Requester: Send + Sync + Debug {
     /// # Cancel safety
     /// As for [`Peer::call`](crate::Peer::call).
     async fn call(&self, request: Request) -> Result<Reply, CallError>;
+
+    /// Starts a streaming call, for [`open_call`](RequesterExt::open_call). A mock returns [`UntypedCall::served_by`].
+    ///
+    /// # Errors
+    /// No stream could be opened.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    async fn open_untyped(&self, channel: Channel, options: StreamOptions) -> Result<UntypedCall, CallError>;
 }
 
-/// Typed requests for every [`Requester`]. A mock sees each as a [`call`](Requester::call).
+/// Typed requests and streaming calls for every [`Requester`]. A mock sees them as [`call`](Requester::call) and
+/// [`open_untyped`](Requester::open_untyped).
 pub trait RequesterExt: Requester {
     /// Sends a typed request, which [`Router::answer`](crate::Router::answer) serves, and waits for the reply.
     ///
@@ -93,6 +106,21 @@ pub trait RequesterExt: Requester {
     ) -> impl Future<Output = Result<R::Reply, CallError>> + Send {
         async move { Ok(self.call(Request::of(request, timeout)?).await?.read::<R>()?) }
     }
+
+    /// Starts a streaming call, as [`Peer::open_call`] does.
+    ///
+    /// # Errors
+    /// No stream could be opened. The two halves report how the call has ended.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    fn open_call<C: StreamingCall>(
+        &self,
+        lasts: Option<Duration>,
+        options: impl Into<StreamOptions> + Send,
+    ) -> impl Future<Output = Result<CallHalves<C>, CallError>> + Send {
+        async move { Ok(self.open_untyped(C::CHANNEL, options.into().lasting(lasts)).await?.typed::<C>()) }
+    }
 }
 
 impl<T: Requester + ?Sized> RequesterExt for T {}
@@ -102,12 +130,20 @@ impl Requester for Peer {
     async fn call(&self, request: Request) -> Result<Reply, CallError> {
         Ok(Self::call(self, request).await?)
     }
+
+    async fn open_untyped(&self, channel: Channel, options: StreamOptions) -> Result<UntypedCall, CallError> {
+        Self::open_untyped(self, channel, options).await
+    }
 }
 
 #[async_trait]
 impl Requester for Own {
     async fn call(&self, request: Request) -> Result<Reply, CallError> {
         Ok(Self::call(self, request).await?)
+    }
+
+    async fn open_untyped(&self, channel: Channel, options: StreamOptions) -> Result<UntypedCall, CallError> {
+        Self::open_untyped(self, channel, options).await
     }
 }
 
@@ -127,12 +163,20 @@ impl Requester for ConnectionManager {
             RetryError::Deadline { .. } => CallError::Late,
         })
     }
+
+    async fn open_untyped(&self, channel: Channel, options: StreamOptions) -> Result<UntypedCall, CallError> {
+        Ok(Self::open_untyped(self, channel, Retry::WhenUnsent, options).await?)
+    }
 }
 
 #[async_trait]
 impl<T: Requester + ?Sized> Requester for Arc<T> {
     async fn call(&self, request: Request) -> Result<Reply, CallError> {
         T::call(self, request).await
+    }
+
+    async fn open_untyped(&self, channel: Channel, options: StreamOptions) -> Result<UntypedCall, CallError> {
+        T::open_untyped(self, channel, options).await
     }
 }
 
@@ -196,5 +240,12 @@ impl Requester for PooledConnection {
         let deadline = inherit_deadline(after(Instant::now(), request.timeout));
         inherit_trace(&mut request.headers);
         Ok(anywhere(pin!(exchange(&self.0, &request, deadline, MESSAGE_LEN_MAX))).await?)
+    }
+
+    async fn open_untyped(&self, channel: Channel, options: StreamOptions) -> Result<UntypedCall, CallError> {
+        let deadline = inherit_optional_deadline(options.deadline);
+        let request = StreamRequest::new(channel, options.headers, deadline, options.timeout);
+        let request = request.map_err(|too_long| too_long.error(self.0.node()))?;
+        Ok(UntypedCall::new(anywhere(pin!(request.open(&self.0))).await?, deadline))
     }
 }

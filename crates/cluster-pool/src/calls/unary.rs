@@ -1,7 +1,6 @@
-//! A peer's typed requests and messages: [`Peer::ask`] and [`Peer::tell`] encode a value, and pass it to the untyped
-//! method.
+//! Typed requests and messages of peers and clients: `ask` and `tell` encode a value, and pass it to the untyped method.
 //!
-//! Without an order key, the value is encoded only once it is the next to be sent, so callers that wait hold no encoded
+//! Without an order key, a peer's value is encoded only once it is the next to be sent, so callers that wait hold no encoded
 //! copy.
 //!
 //! That is what the `_lazily` methods are for. They take no key, so a value that has one is encoded at once, and goes
@@ -10,8 +9,9 @@
 use std::time::Duration;
 
 use super::CallError;
+use crate::client::{ConnectionManager, ManagedConnection, Need, Retry, RetryError};
 use crate::message::{Message, Priority, Request, Ticket};
-use crate::peer::Peer;
+use crate::peer::{Fate, Peer};
 use crate::typed::{TypedMessage, TypedRequest};
 
 impl Peer {
@@ -50,5 +50,67 @@ impl Peer {
             Some(_) => self.send(Message::of(message)?).await,
         };
         queued.map_err(|rejected| CallError::NotQueued(Box::new(rejected)))
+    }
+}
+
+impl ManagedConnection {
+    /// Sends a typed request and waits for the reply; see [`request`](Self::request).
+    ///
+    /// # Errors
+    /// The request failed or cannot be encoded, or the reply cannot be decoded.
+    ///
+    /// # Cancel safety
+    /// Safe: the node is told. A handler that has begun [runs to its end](crate::Router#when-a-caller-goes).
+    pub async fn ask<R: TypedRequest + Sync>(&self, request: &R, timeout: Duration) -> Result<R::Reply, CallError> {
+        let reply = self.call(Request::without_key(request, timeout)?).await?;
+        Ok(reply.read::<R>()?)
+    }
+}
+
+impl ConnectionManager {
+    /// Sends a typed request to any of the nodes, and to another one if that fails; see
+    /// [`execute_with_retry`](Self::execute_with_retry). `timeout` applies to each attempt, once it has a connection.
+    /// The [deadline](crate::ConnectionConfig::deadline) limits the whole call.
+    ///
+    /// ```
+    /// use cluster_pool::{CallError, Channel, ConnectionManager, Retry, TypedRequest};
+    /// use serde::{Deserialize, Serialize};
+    /// use std::time::Duration;
+    ///
+    /// /// How many of these are there?
+    /// #[derive(Serialize, Deserialize)]
+    /// struct Stock(String);
+    ///
+    /// impl TypedRequest for Stock {
+    ///     const CHANNEL: Channel = Channel(5);
+    ///     type Reply = u64;
+    /// }
+    ///
+    /// async fn is_sold_out(shop: &ConnectionManager, item: String) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
+    ///     Ok(shop.ask(&Stock(item), Retry::Always, Duration::from_secs(1)).await? == 0)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// The last failure, and the number of attempts.
+    ///
+    /// # Cancel safety
+    /// Safe: the node is told. A handler that has begun [runs to its end](crate::Router#when-a-caller-goes).
+    pub async fn ask<R: TypedRequest + Sync>(
+        &self,
+        request: &R,
+        retry: Retry,
+        timeout: Duration,
+    ) -> Result<R::Reply, RetryError<CallError>> {
+        let request = Request::without_key(request, timeout).map_err(|e| RetryError::Operation {
+            attempts: 1,
+            earlier: Fate::NotSent,
+            source: e.into(),
+        })?;
+        let asked = self.execute_needing(Need::Requests(R::CHANNEL), retry, |node| {
+            let request = request.clone();
+            async move { Ok(node.call(request).await?.read::<R>()?) }
+        });
+        asked.await
     }
 }

@@ -6,8 +6,9 @@
 //! `ConnectionManager::execute_with_retry` makes one [`Attempts`] for each call. An operation that may have had an
 //! effect is repeated only with [`Retry::Always`]. A failure to connect has had none, so it is retried with either
 //! setting, and costs nothing from the budget. `execute_stream` uses the same rules for an operation that may outlast
-//! the deadline.
+//! the deadline, and a streaming call takes the steps itself, with `connect_after`.
 
+use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,10 +30,9 @@ use crate::peer::Fate;
 const TRIED_MAX: usize = 64;
 
 /// The state of one call between its attempts.
-pub(super) struct Attempts<'a> {
-    client: &'a Inner,
+pub(crate) struct Attempts<'a> {
     /// The handle on which the call was made, for its options.
-    handle: &'a Handle,
+    handle: Cow<'a, Handle>,
     retry: Retry,
     need: Need,
     max_retries: u32,
@@ -50,12 +50,11 @@ pub(super) struct Attempts<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    pub(super) fn new(handle: &'a Handle, retry: Retry, need: Need) -> Self {
+    pub(super) fn new(handle: Cow<'a, Handle>, retry: Retry, need: Need) -> Self {
         let client = &*handle.inner;
         let number = client.account.lock().begin_call();
         let (max_retries, deadline) = (client.config.max_retries, handle.deadline());
         Self {
-            client,
             handle,
             retry,
             need,
@@ -67,6 +66,27 @@ impl<'a> Attempts<'a> {
             earlier: Fate::NotSent,
             tried: Vec::new(),
         }
+    }
+
+    /// Lets no attempt begin after this time either.
+    pub(super) fn until(self, ends: Option<tokio::time::Instant>) -> Self {
+        Self { deadline: self.deadline.into_iter().chain(ends).min(), ..self }
+    }
+
+    /// The connection for the first attempt, or for the one after that which has `failed`.
+    pub(crate) async fn connect_after<E: MaybeUnsent>(
+        &mut self,
+        failed: Option<(ManagedConnection, E)>,
+    ) -> Result<ManagedConnection, RetryError<E>> {
+        let retry_at = failed.map(|(connection, source)| self.handle_failure(connection.host, source)).transpose()?;
+        if let Some(retry_at) = retry_at {
+            self.wait_for_retry(retry_at).await;
+        }
+        self.connect().await
+    }
+
+    pub(crate) fn count_failure(&self) {
+        self.handle.inner.account.lock().metrics.failed += 1;
     }
 
     pub(super) async fn run<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
@@ -109,7 +129,7 @@ impl<'a> Attempts<'a> {
         loop {
             self.count = self.count.saturating_add(1);
             let (attempts, preferred) = (self.count, self.handle.options.preferred.as_ref());
-            let retry_at = match self.client.connect(preferred, &self.tried, self.need, self.deadline).await {
+            let retry_at = match self.handle.inner.connect(preferred, &self.tried, self.need, self.deadline).await {
                 Ok(connection) => return Ok(connection),
                 Err(source @ ClientError::Closed) => {
                     return Err(RetryError::NoConnection { attempts, earlier, source });
@@ -123,8 +143,8 @@ impl<'a> Attempts<'a> {
 
     async fn wait_for_retry(&self, retry_at: tokio::time::Instant) {
         // Closing the client cuts the delay short, and the next `connect` then fails with `Closed`.
-        self.client.driver.closed.run_until_cancelled(tokio::time::sleep_until(retry_at)).await;
-        self.client.account.lock().metrics.retries += 1;
+        self.handle.inner.driver.closed.run_until_cancelled(tokio::time::sleep_until(retry_at)).await;
+        self.handle.inner.account.lock().metrics.retries += 1;
     }
 
     /// Runs the operation once. Breaks with its result, or continues with the time of the next attempt.
@@ -156,10 +176,11 @@ impl<'a> Attempts<'a> {
             }
             Err(source) => source,
         };
-        if source.has_no_handler() {
+        let is_unserved = source.has_no_handler() || source.is_unreadable();
+        if is_unserved {
             connection.note_unserved(self.need.channel());
         }
-        let is_hosts_fault = !source.is_callers_fault() && !source.has_no_handler();
+        let is_hosts_fault = !source.is_callers_fault() && !is_unserved;
         tracked.finish(if is_hosts_fault { CallOutcome::Failed } else { CallOutcome::Inconclusive });
         self.handle_failure(host, source).map(ControlFlow::Continue)
     }
@@ -189,12 +210,12 @@ impl<'a> Attempts<'a> {
     /// or left the followed members. That process may still be serving, so if the attempt cannot be repeated, this
     /// never returns.
     async fn until_host_departs(&self, connection: &ManagedConnection) {
-        let is_following = self.client.is_following.load(Ordering::Relaxed);
+        let is_following = self.handle.inner.is_following.load(Ordering::Relaxed);
         // A host that had departed before it was chosen was the last resort, so only its exit ends the attempt.
         let member = (is_following && !connection.had_departed).then_some(connection.host);
         let may_depart = || member.is_some() || connection.wants_lifeline();
         if self.retry == Retry::Always && self.has_retry() && may_depart() {
-            self.client.driver.departure(connection.link(), member).await;
+            self.handle.inner.driver.departure(connection.link(), member).await;
             if self.try_spend() {
                 return;
             }
@@ -208,7 +229,7 @@ impl<'a> Attempts<'a> {
 
     /// When the next attempt may begin, or `None` if there is no retry or no time left.
     fn next_retry(&mut self) -> Option<tokio::time::Instant> {
-        let Inner { config, seed, .. } = self.client;
+        let Inner { config, seed, .. } = &*self.handle.inner;
         let delays = self.delays.get_or_insert_with(|| config.delays(seed.derive("retries", self.number)));
         // `note_failure` returns the next delay, and doubles the one after it. Only that result is used, so the time
         // given to it does not matter.
@@ -218,6 +239,6 @@ impl<'a> Attempts<'a> {
 
     /// Pays for a retry from the client's budget, if that allows one.
     fn try_spend(&self) -> bool {
-        self.client.account.lock().try_spend(self.client.driver.now())
+        self.handle.inner.account.lock().try_spend(self.handle.inner.driver.now())
     }
 }

@@ -55,8 +55,8 @@ pub struct ConnectionConfig {
     pub retry_budget: Option<RetryBudget>,
     /// Whether to hold a *lifeline* beside each connection: an idle TCP connection to the same port, through which the
     /// server's kernel reports the end of its process. New calls then go elsewhere, and waiting calls with
-    /// [`Retry::Always`](super::Retry::Always) are repeated at once, if they have a retry left. All others may have been
-    /// handled, and wait for their timeout or the end of the connection.
+    /// [`Retry::Always`](super::Retry::Always) are repeated at once, if they have a retry left. All others, and all
+    /// streams, fail once the server has also been silent for 250 ms, or five round trips if that is longer.
     ///
     /// There is no lifeline through a proxy, beyond the server's quota, or to a server that offers none. Nor has a
     /// client of [`start_on`](super::ConnectionManager::start_on) any, because its network may be simulated.

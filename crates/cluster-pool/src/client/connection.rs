@@ -173,7 +173,7 @@ impl ManagedConnection {
     }
 
     /// The host does not serve a channel, which is `None` if it is not known.
-    pub(super) fn note_unserved(&self, channel: Option<Channel>) {
+    pub(crate) fn note_unserved(&self, channel: Option<Channel>) {
         self.driver.update(|table, now| table.note_unserved(now, self.host, channel));
     }
 
@@ -211,7 +211,7 @@ impl ManagedConnection {
         }
     }
 
-    /// Opens a stream to the handler of a channel; see [`Peer::open_stream_with`](crate::Peer::open_stream_with).
+    /// Opens a stream to the handler of a channel; see [`Peer::open_stream`](crate::Peer::open_stream).
     /// `timeout` limits the opening, and `ends` is the deadline of the whole stream. The stream counts as a call on its
     /// host only if it is [tracked](Self::track). A call that ends while it waits for one of the connection's 100
     /// streams does not count against the host. If the [settings](super::ConnectionConfig::connections_per_host) allow

@@ -33,7 +33,7 @@ use super::report::{AvoidReason, HostHealth};
 use super::table::{Choice, Chosen, Found, HostId, HostTable, MemberHost, Output};
 use crate::link::Link;
 use crate::link::lifeline::LifelineState;
-use crate::pool::{ConnectionPool, Lease, WeakPool};
+use crate::pool::{ConnectionPool, Lease, WeakPool, close_if_silent};
 use crate::resolver::Resolver;
 
 /// Longer than the system's resolver takes to give up. Without it, one that hangs would prevent all later look-ups.
@@ -157,7 +157,7 @@ impl Driver {
             match choice {
                 Choice::Use(chosen) => {
                     if let Some(lease) = pool.lease(&chosen.node) {
-                        let is_full = need.channel().is_none() && lease.is_at_stream_limit();
+                        let is_full = !matches!(need, Need::Requests(_)) && lease.is_at_stream_limit();
                         if is_full && search.as_mut().is_some_and(|search| search.note_full(chosen.host)) {
                             drop(used(chosen.host));
                             continue;
@@ -206,7 +206,8 @@ impl Driver {
         loop {
             let changed = self.changed.notified();
             let has_left = |id| self.update(|table, now| table.should_leave(now, id));
-            if link.lifeline() == LifelineState::ProcessEnded || member.is_some_and(has_left) {
+            let has_ended = matches!(link.lifeline(), LifelineState::ProcessEnded | LifelineState::EndConfirmed);
+            if has_ended || member.is_some_and(has_left) {
                 return;
             }
             changed.await;
@@ -251,6 +252,7 @@ impl Driver {
                 link.note_process_ended();
                 driver.update(|table, now| table.handle_process_end(now, &(link.node().clone(), link.life())));
                 driver.changed.notify_waiters();
+                close_if_silent(&link).await;
             }
         });
     }

@@ -7,6 +7,8 @@ use crate::message::Channel;
 pub(crate) enum Need {
     /// It makes only requests on this channel. A link always has room for them.
     Requests(Channel),
+    /// It is a streaming call on this channel, and so prefers a link that has a stream free.
+    Call(Channel),
     /// It may open a stream to a handler, as each gRPC call does, and so prefers a link that has one free.
     Stream,
     /// It opens a stream to observe the cluster, which any member can serve, whether or not it is among those followed.
@@ -16,7 +18,7 @@ pub(crate) enum Need {
 impl Need {
     pub(crate) const fn channel(self) -> Option<Channel> {
         match self {
-            Self::Requests(channel) => Some(channel),
+            Self::Requests(channel) | Self::Call(channel) => Some(channel),
             Self::Stream | Self::Observation => None,
         }
     }

@@ -34,6 +34,11 @@ pub trait MaybeUnsent {
     fn has_no_handler(&self) -> bool {
         false
     }
+
+    /// Whether the host has refused the operation because it cannot decode it. Nor does that count against the host.
+    fn is_unreadable(&self) -> bool {
+        false
+    }
 }
 
 impl MaybeUnsent for PeerError {

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use cluster_transport::transport::CloseCode;
 use cluster_types::NodeId;
 use cluster_types::sync::Mutex;
 use tokio::sync::Notify;
@@ -54,6 +55,17 @@ pub(crate) enum Work {
     Stream,
 }
 
+/// How the handler of a streaming call has ended.
+#[derive(Debug)]
+pub(crate) enum CallEnd {
+    /// With this code as its outcome.
+    Returned(CloseCode),
+    /// With this message.
+    Panicked(String),
+    /// Its caller has gone, or its deadline has passed.
+    Cancelled,
+}
+
 struct Inner {
     /// Set when the handler begins.
     work: OnceLock<Work>,
@@ -78,6 +90,8 @@ struct Inner {
     is_self_queued: AtomicBool,
     /// Set if it holds the lock that makes the node's own messages run one at a time.
     guard: OnceLock<Weak<HandlerGuard>>,
+    /// A stream's handler returns nothing, so this travels here, for the router to count it.
+    call_end: OnceLock<Box<CallEnd>>,
     owner: Owner,
     /// Set to `Over` when the `HandlerScope` is dropped, or the caller goes. The token is made only if the handler asks for it.
     end: Mutex<End>,
@@ -114,6 +128,7 @@ impl Context {
             abandoned: Notify::new(),
             is_self_queued: AtomicBool::new(false),
             guard: OnceLock::new(),
+            call_end: OnceLock::new(),
             owner,
             end,
         }))
@@ -192,8 +207,9 @@ impl Context {
         }
     }
 
-    /// Waits until the link is about to end, as in a shutdown. A handler with an endless stream should send its last
-    /// item then. Streams that are still open when the shutdown's time is up are aborted.
+    /// Waits until the link is about to end, as in a shutdown. That may be the caller's shutdown too. A handler with an
+    /// endless stream should end it then: with an error if its result is unfinished, because `Ok` says that it is whole.
+    /// Streams that are still open when the shutdown's time is up are aborted.
     ///
     /// # Cancel safety
     /// Safe.
@@ -308,6 +324,14 @@ impl Context {
 
     pub(crate) fn reply_checksum(&self) -> Option<Checksum> {
         Checksum::from_raw(self.0.reply_checksum.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn note_call_end(&self, end: CallEnd) {
+        self.0.call_end.get_or_init(|| Box::new(end));
+    }
+
+    pub(crate) fn call_end(&self) -> Option<&CallEnd> {
+        self.0.call_end.get().map(|end| &**end)
     }
 
     /// Marks the handler as begun, and as over when the result is dropped.

@@ -53,6 +53,11 @@ impl HandlerError {
         Self::Mismatch(words.into())
     }
 
+    /// There is no room for the work, for this reason, and nothing was done.
+    pub fn overloaded(words: impl Into<String>) -> Self {
+        Self::Overloaded(words.into())
+    }
+
     /// The code that the sender gets, from which it learns whether a retry is safe. `FAILED` says that something may
     /// have been done, and the others that nothing was. Versions differ in how they read a code that they do not
     /// know, so a new one needs a feature; see `docs/dev/wire.md`.

@@ -14,6 +14,8 @@ pub(crate) enum LifelineState {
     Held,
     /// The lifeline has reported the exit of the process.
     ProcessEnded,
+    /// The process has been silent since, so the link is closed.
+    EndConfirmed,
 }
 
 /// The labels of the question's key and the answer's, which are part of the wire format.
@@ -51,7 +53,7 @@ impl Link {
         *self.0.lifeline.lock() = state;
     }
 
-    /// Winds the link down, and does not close it: a firewall can forge the report, and then the calls in flight finish.
+    /// Winds the link down, and does not close it yet: a firewall can forge the report, and then the calls in flight finish.
     pub(crate) fn note_process_ended(&self) {
         self.wind_down(CloseCode::DONE);
         self.note_lifeline(LifelineState::ProcessEnded);

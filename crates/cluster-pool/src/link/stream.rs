@@ -16,10 +16,12 @@ use bytes::Bytes;
 use cluster_transport::transport::{
     Acknowledgement, BiStream, CloseCode, RecvHalf, SendHalf, StreamPriority, stream_code,
 };
+use futures_util::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::Link;
 use super::client_streams::StreamPermit;
+use super::lifeline::LifelineState;
 use crate::planted::Bug;
 
 /// Any RAII guard, such as a permit or a lease, that is dropped with a link or a stream. Its type is erased, because it
@@ -230,7 +232,8 @@ struct WatchedRecv {
     permit: Option<StreamPermit>,
 }
 
-/// Passes a result on, and marks the link as dead if it is an error of the whole connection.
+/// Passes a result on, and marks the link as dead if it is an error of the whole connection. That error then
+/// names the peer and the reason.
 ///
 /// The contract of `SendHalf` and `RecvHalf` reserves the kind `NotConnected` for that, and the conformance tests of
 /// transports check it.
@@ -240,6 +243,13 @@ fn note_if_dead<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result
         && stream_code(error).is_none()
     {
         link.end();
+        let reason = match link.connection().closed().now_or_never() {
+            _ if link.lifeline() == LifelineState::EndConfirmed => "its process has ended".to_owned(),
+            Some(reason) => reason.to_string(),
+            None => cluster_identity::in_words(error),
+        };
+        let words = format!("the link to {} has ended: {reason}", link.node());
+        return Poll::Ready(Err(io::Error::new(io::ErrorKind::NotConnected, words)));
     }
     outcome
 }

@@ -5,7 +5,7 @@
 //! metrics. `exchange` sends it on one link and reads the answer, and `streams` opens a stream on one link. Clients use
 //! those two as well.
 //!
-//! The receiver drops the handler of a stream at `ends`. Nothing on this side watches that time.
+//! The receiver drops the handler of a stream at its deadline. On this side, only a streaming call watches that time.
 #![deny(clippy::cast_possible_truncation)]
 
 mod call;
@@ -26,7 +26,7 @@ use super::error::PeerError;
 use super::lifecycle::PeerState;
 use super::shared::Shared;
 use crate::link::LinkStream;
-use crate::message::{Channel, Headers, Request};
+use crate::message::{Channel, Request, StreamOptions};
 use crate::pool::Lease;
 use crate::sync::any_executor::anywhere;
 use call::Call;
@@ -130,31 +130,24 @@ impl Peer {
     /// [`QuicConfig::stream_window`](crate::QuicConfig::stream_window): for large transfers and long paths
     /// [`open_bulk`](Self::open_bulk) is faster.
     ///
+    /// `options` is the longest wait for a link, or [`StreamOptions`] with headers and more.
+    ///
     /// # Errors
-    /// There was no link within `timeout`, or the link ended.
+    /// There was no link in time, or the link ended.
     ///
     /// # Cancel safety
     /// Safe.
-    pub async fn open_stream(&self, channel: Channel, timeout: Duration) -> Result<LinkStream, PeerError> {
-        self.open_stream_with(channel, Headers::new(), None, timeout).await
-    }
-
-    /// Like [`open_stream`](Self::open_stream), with headers and an optional deadline `ends` for the whole stream. The
-    /// handler knows the deadline, and is stopped when it passes.
-    ///
-    /// # Errors
-    /// As for [`open_stream`](Self::open_stream).
-    ///
-    /// # Cancel safety
-    /// As for [`open_stream`](Self::open_stream).
-    pub async fn open_stream_with(
+    pub async fn open_stream(
         &self,
         channel: Channel,
-        headers: Headers,
-        ends: Option<Instant>,
-        timeout: Duration,
+        options: impl Into<StreamOptions>,
     ) -> Result<LinkStream, PeerError> {
-        let request = StreamRequest::new(channel, headers, ends, timeout).map_err(|e| e.error(self.node()))?;
+        let StreamOptions { timeout, headers, deadline, is_bulk } = options.into();
+        let request = StreamRequest::new(channel, headers, deadline, timeout).map_err(|e| e.error(self.node()))?;
+        if is_bulk {
+            // Boxed, so that the futures of the many other streams stay small.
+            return anywhere(Box::pin(self.open_dedicated(&request, timeout)).as_mut()).await;
+        }
         anywhere(pin!(self.open_shared(&request, timeout))).await
     }
 
@@ -183,8 +176,7 @@ impl Peer {
     /// # Cancel safety
     /// Safe.
     pub async fn open_bulk(&self, channel: Channel, timeout: Duration) -> Result<LinkStream, PeerError> {
-        let request = StreamRequest::new(channel, Headers::new(), None, timeout).map_err(|e| e.error(self.node()))?;
-        anywhere(pin!(self.open_dedicated(&request, timeout))).await
+        self.open_stream(channel, StreamOptions::new(timeout).bulk()).await
     }
 
     /// Opens the stream on a link of its own, or on the shared one if no other can be had.

@@ -395,7 +395,7 @@ impl Own {
         Some(Room { permits: vec![in_key, in_lane], _turn: Some(turn) })
     }
 
-    /// Like [`Peer::open_stream_with`](crate::Peer::open_stream_with), with both ends in this process.
+    /// Like [`Peer::open_stream`](crate::Peer::open_stream), with both ends in this process. `ends` is its deadline.
     ///
     /// # Errors
     /// The node has ended, or there was no room for another stream within `timeout`.

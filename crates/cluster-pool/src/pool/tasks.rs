@@ -18,7 +18,7 @@ pub(super) mod accept;
 pub(super) mod certificates;
 pub(super) mod dial;
 mod drain;
-mod heartbeat;
+pub(super) mod heartbeat;
 pub(super) mod install;
 mod link_task;
 pub(super) mod maintenance;

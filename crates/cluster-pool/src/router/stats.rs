@@ -14,6 +14,7 @@ use super::{Router, Stall};
 pub(super) struct Counters {
     pub(super) messages: AtomicU64,
     pub(super) requests: AtomicU64,
+    pub(super) calls: AtomicU64,
     pub(super) cancelled: AtomicU64,
     pub(super) cut_short: AtomicU64,
     pub(super) refused: AtomicU64,
@@ -38,6 +39,8 @@ pub struct RouterStats {
     pub messages: u64,
     /// Requests accepted for a handler.
     pub requests: u64,
+    /// Streaming calls accepted for a handler.
+    pub calls: u64,
     /// Requests and streams given up before they were done, by the requester or at their deadline.
     pub cancelled: u64,
     /// Handlers of requests that were dropped because they still ran 30 s after their callers had gone.
@@ -45,7 +48,7 @@ pub struct RouterStats {
     /// Messages, requests and streams that were refused: they had no handler, a handler rejected them, they were too
     /// long, or a client sent them to a channel that is closed to clients.
     pub refused: u64,
-    /// Messages and requests whose handler returned [`HandlerError::Failed`](crate::HandlerError::Failed).
+    /// Messages, requests and streaming calls whose handler returned [`HandlerError::Failed`](crate::HandlerError::Failed).
     pub failures: u64,
     /// Handlers that panicked.
     pub panics: u64,
@@ -59,7 +62,7 @@ pub struct RouterStats {
     pub blocked: u64,
     /// Frames and streams of a kind that this version does not know. They are skipped or refused, and are no error.
     pub unknown: u64,
-    /// Requests that were refused as overloaded: they found no room, or had waited for most of their time.
+    /// Requests and streaming calls that were refused as overloaded: they found no room, or had waited too long.
     pub overloaded: u64,
 }
 
@@ -84,6 +87,7 @@ impl Router {
         RouterStats {
             messages: read(&counters.messages),
             requests: read(&counters.requests),
+            calls: read(&counters.calls),
             cancelled: read(&counters.cancelled),
             cut_short: read(&counters.cut_short),
             refused: read(&counters.refused),

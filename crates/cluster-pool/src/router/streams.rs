@@ -5,7 +5,7 @@
 //!
 //! `dispatch` calls [`Router::serve_stream`] for a stream of a link, and `Own` calls [`Router::handle_stream`] for one
 //! within the process. A raw stream gets no outcome: the handler owns it, and the router only ends it with a code if it
-//! cannot be served.
+//! cannot be served. A streaming call writes its own outcome, and leaves it in its context to be counted.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::Router;
 use super::clients::refuse_call;
 use super::read_ahead::ReadAhead;
 use super::stats::add;
-use crate::handler::context::{Context, Work};
+use crate::handler::context::{CallEnd, Context, Work};
 use crate::link::stripes::join;
 use crate::link::{Link, LinkStream, StreamRole};
 use crate::wire::frame::FrameBuffer;
@@ -66,15 +66,25 @@ impl Router {
             Some(_) => return stream.end(CloseCode::ONLY_MEMBERS),
             None => {}
         }
+        let counters = &self.0.counters;
+        if streams.is_call {
+            add(&counters.calls);
+        }
         let handled = self.run_handler(context, Work::Stream, None, streams.handler.handle_stream(context, stream));
         let ended = match context.deadline() {
             Some(deadline) => tokio::time::timeout_at(deadline, handled).await,
             None => Ok(handled.await),
         };
-        match ended {
-            Ok(Ok(())) => {}
-            Ok(Err(panicked)) => self.note_panic(context, &panicked),
-            Err(_elapsed) => add(&self.0.counters.cancelled),
+        match (&ended, context.call_end()) {
+            (Ok(Err(panicked)), _) | (_, Some(CallEnd::Panicked(panicked))) => self.note_panic(context, panicked),
+            (Err(_), None | Some(CallEnd::Cancelled | CallEnd::Returned(CloseCode::DONE))) => add(&counters.cancelled),
+            // The calls of observers are none of the application's.
+            _ if !streams.is_call => {}
+            (_, None | Some(CallEnd::Returned(CloseCode::DONE))) => {}
+            (_, Some(CallEnd::Cancelled)) => add(&counters.cancelled),
+            (_, Some(CallEnd::Returned(CloseCode::FAILED))) => add(&counters.failures),
+            (_, Some(CallEnd::Returned(CloseCode::OVERLOADED))) => add(&counters.overloaded),
+            (_, Some(CallEnd::Returned(_))) => add(&counters.refused),
         }
     }
 }

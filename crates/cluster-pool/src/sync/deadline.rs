@@ -23,6 +23,11 @@ pub(crate) fn is_stale(since: Instant, now: Instant, deadline: Instant) -> bool 
     4 * deadline.saturating_duration_since(now) < now.saturating_duration_since(since)
 }
 
+/// Whether a deadline may have passed for a node that was told it, in whole milliseconds.
+pub(crate) fn is_due(deadline: Instant) -> bool {
+    Instant::now() + Duration::from_millis(1) >= deadline
+}
+
 /// The time that is left, for the wire. It is rounded down, so the receiver gets up to a millisecond less than the
 /// caller has. It is at least 1 even if no time is left, because 0 means no deadline there, and the receiver would
 /// take a request with an order key for a message.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::{
-    Channel, Context, Fate, HandlerError, Headers, Message, PeerError, Request, Router, RuntimeSpawner, TraceParent,
-    message_fn, request_fn, stream_fn,
+    Channel, Context, Fate, HandlerError, Headers, Message, PeerError, Request, Router, RuntimeSpawner, StreamOptions,
+    TraceParent, message_fn, request_fn, stream_fn,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
@@ -62,7 +62,8 @@ async fn a_handler_sees_the_sender_and_the_headers() {
 
     for (ends, left) in [(None, "None"), (Some(Duration::from_secs(45)), "Some(40)")] {
         let ends = ends.map(|span| tokio::time::Instant::now() + span);
-        let mut stream = peer.open_stream_with(WORDS, tenant(), ends, TIMEOUT).await.unwrap();
+        let options = StreamOptions::new(TIMEOUT).with_headers(tenant()).with_deadline(ends);
+        let mut stream = peer.open_stream(WORDS, options).await.unwrap();
         let mut text = String::new();
         in_time("its words", stream.recv.read_to_string(&mut text)).await.unwrap();
         assert_eq!(text, format!(r#"a on channel 1, {{"tenant": "acme"}}, {left} s"#));

@@ -34,7 +34,7 @@ fn extremes() {
         pair(async |p| p.peer.request(Channel(x.u16), "", x.span).await);
         pair(async |p| p.peer.open_stream(ECHO, x.span).await);
         pair(async |p| p.peer.open_bulk(ECHO, x.span).await);
-        pair(async |p| p.peer.open_call::<Ping>(Headers::new(), Some(x.span), S).await?.1.next().await);
+        pair(async |p| p.peer.open_call::<Ping>(Some(x.span), S).await?.1.next().await);
         pair(async |p| (traffic(&p.peer, S).await, p.peer.metrics().request_latency.quantile(x.u64 as f64)));
 
         own(async |own| own.call(Request::new(ECHO, "", x.span)).await);
@@ -46,7 +46,7 @@ fn extremes() {
         client(|_| {}, async |c| c.ask(&Ping, Retry::Always, x.span).await);
         client(|_| {}, async |c| {
             let connection = c.get_connection().await.unwrap();
-            connection.open_call::<Ping>(Headers::new(), Some(x.span), x.span).await?.1.next().await
+            connection.open_call::<Ping>(Some(x.span), x.span).await?.1.next().await
         });
         client(|c| c.max_retries = x.u32, ask_with_a_failure);
         client(|c| c.connections_per_host = x.usize, ask_with_a_failure);

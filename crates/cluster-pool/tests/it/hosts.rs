@@ -26,7 +26,7 @@ async fn only_a_timeout_of_a_second_counts_against_a_host_and_only_once() {
         assert!(matches!(error, PeerError::Timeout { .. }), "{error}");
         assert_eq!(manager.hosts()[0].failures, failures, "after {timeout_ms} ms");
     }
-    manager.return_connection(connection);
+    drop(connection);
     assert_eq!(manager.hosts()[0].in_use, 0);
 }
 

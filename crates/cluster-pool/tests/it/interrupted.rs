@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::{CallError, Channel, Headers, PeerConfig, PoolConfig, PoolError, Router, StreamingCall};
+use cluster_pool::{CallError, Channel, PeerConfig, PoolConfig, PoolError, Router, StreamingCall};
 use cluster_testkit::{LinkModel, TestCluster, Wire};
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
@@ -34,7 +34,7 @@ async fn no_item_follows_one_that_was_sent_in_part() {
     });
     served.unwrap();
     let peer = a.peer(&b, PeerConfig::default());
-    let (mut items, mut lengths) = peer.open_call::<Lengths>(Headers::new(), None, S).await.unwrap();
+    let (mut items, mut lengths) = peer.open_call::<Lengths>(None, S).await.unwrap();
     // An item is longer than the stream's window, so one poll writes only a part of it.
     let item = |byte| Bytes::from(vec![byte; 3 << 19]);
     assert!(items.send(&item(1)).now_or_never().is_none());

@@ -101,11 +101,14 @@ async fn a_false_report_aborts_no_call_and_the_server_is_used_again() {
     echo(&client, "first").await;
     rig.keys().iter().for_each(|keys| acceptor.admit_client(keys));
     until_host(&client, |host| host.has_lifeline).await;
+    let link = client.get_connection().await.unwrap().link().clone();
 
     let report_falsely = async {
         rig.has_begun.notified().await;
         drop(acceptor);
         until_host(&client, |host| host.avoided_because == Some(AvoidReason::ProcessEnded)).await;
+        // The link outlasts the 250 ms in which silence would confirm the report.
+        assert!(tokio::time::timeout(Duration::from_millis(600), link.closed()).await.is_err());
         rig.may_answer.notify_one();
     };
     tokio::join!(echo(&client, "wait"), bounded(TIMEOUT, "the report", report_falsely));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster_pool::client::ClientHost;
 use cluster_pool::{
     Channel, ConnectionConfig, ConnectionManager, Context, Fate, Headers, Message, OrderKey, Outcome, Own, PeerConfig,
-    PeerError, PoolConfig, Request, Router, SystemResolver, message_fn, request_fn, stream_fn,
+    PeerError, PoolConfig, Request, Router, StreamOptions, SystemResolver, message_fn, request_fn, stream_fn,
 };
 use cluster_testkit::{LinkModel, TestCluster, Wire};
 use cluster_types::{Blame, Blamed, Life};
@@ -92,7 +92,7 @@ async fn a_member_rejects_only_the_call_whose_headers_are_too_long() {
         for request in requests(&headers) {
             assert_not_sent(peer.call(request).await, words);
         }
-        assert_not_sent(peer.open_stream_with(CHANNEL, headers, None, TIMEOUT).await, words);
+        assert_not_sent(peer.open_stream(CHANNEL, StreamOptions::new(TIMEOUT).with_headers(headers)).await, words);
     }
     for headers in longest_allowed() {
         for message in messages(&headers) {

@@ -6,6 +6,8 @@ mod balancing;
 mod blocking;
 mod bound;
 mod bystanders;
+mod call_ends;
+mod call_options;
 mod calls;
 mod client_access;
 mod client_servers;

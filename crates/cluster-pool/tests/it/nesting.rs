@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_pool::client::{ClientHost, RetryError};
 use cluster_pool::{
-    Channel, CloseCode, ConnectionConfig, ConnectionManager, Encoding, Fate, Headers, Message, Outcome, PeerConfig,
-    PeerError, Policy, PoolConfig, Request, Retry, Router, StreamingCall, SystemResolver, TypedError, TypedMessage,
-    TypedRequest, streaming_fn,
+    Channel, CloseCode, ConnectionConfig, ConnectionManager, Encoding, Fate, Message, Outcome, PeerConfig, PeerError,
+    Policy, PoolConfig, Request, Retry, Router, StreamingCall, SystemResolver, TypedError, TypedMessage, TypedRequest,
+    streaming_fn,
 };
 use cluster_testkit::{LinkModel, TestCluster, Wire};
 use outside_tools::in_child_process;
@@ -135,7 +135,7 @@ fn encoding_a_deep_request_reply_or_item_is_an_error() {
         assert!(Request::of(&deep, S).unwrap_err().to_string().contains(STACK));
         assert!(Request::of(deep.0.0.as_ref().unwrap(), S).unwrap_err().to_string().contains(STACK));
         assert!(peer.ask(&Build(200_000), S).await.unwrap_err().to_string().contains(STACK));
-        let (mut items, _replies) = peer.open_call::<Filters>(Headers::new(), None, S).await.unwrap();
+        let (mut items, _replies) = peer.open_call::<Filters>(None, S).await.unwrap();
         assert!(cluster_pool::in_words(&items.send(&deep.0).await.unwrap_err()).contains(STACK));
     });
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cluster_pool::{
-    Channel, CloseCode, Fate, Headers, Link, LinkStream, Peer, PeerConfig, PoolConfig, QuicConfig, Router, Serving,
+    Channel, CloseCode, Fate, Link, LinkStream, Peer, PeerConfig, PoolConfig, QuicConfig, Router, Serving,
     StreamServer, StreamingCall,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -48,7 +48,7 @@ async fn fates(code: CloseCode) -> [Fate; 2] {
     let mut drivers = JoinSet::new();
     drivers.spawn(driver.drive());
     let request = peer.request(Watch::CHANNEL, "", TIMEOUT).await.unwrap_err();
-    let (_requests, mut replies) = peer.open_call::<Watch>(Headers::new(), Some(TIMEOUT), TIMEOUT).await.unwrap();
+    let (_requests, mut replies) = peer.open_call::<Watch>(Some(TIMEOUT), TIMEOUT).await.unwrap();
     [request.fate(), replies.next().await.unwrap_err().fate()]
 }
 

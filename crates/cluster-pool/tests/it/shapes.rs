@@ -6,9 +6,9 @@ use bytes::Bytes;
 use cluster_pool::client::{ClientHost, RetryError};
 use cluster_pool::peer::NotSent;
 use cluster_pool::{
-    CallError, Channel, CloseCode, Compression, ConnectionConfig, ConnectionManager, Fate, Headers, Message, OrderKey,
-    Outcome, Own, OwnedPeer, PeerConfig, PoolConfig, Request, Retry, Router, StreamingCall, SystemResolver,
-    TypedMessage, TypedRequest, streaming_fn,
+    CallError, Channel, CloseCode, Compression, ConnectionConfig, ConnectionManager, Fate, Message, OrderKey, Outcome,
+    Own, OwnedPeer, PeerConfig, PoolConfig, Request, Retry, Router, StreamingCall, SystemResolver, TypedMessage,
+    TypedRequest, streaming_fn,
 };
 use cluster_testkit::{TestCluster, TestNode, Wire};
 use cluster_types::Life;
@@ -203,7 +203,7 @@ async fn each_attempt_of_a_client_is_checked() {
 #[tokio::test(start_paused = true)]
 async fn each_streamed_item_is_checked_in_both_directions() {
     let (_cluster, _nodes, peer) = connected();
-    let (mut asked, mut replies) = peer.open_call::<Echo<New>>(Headers::new(), None, S).await.unwrap();
+    let (mut asked, mut replies) = peer.open_call::<Echo<New>>(None, S).await.unwrap();
     for _ in 0..2 {
         asked.send(&New::Ping).await.unwrap();
         assert_eq!(replies.next().await.unwrap(), Some(New::Ping));
@@ -212,7 +212,7 @@ async fn each_streamed_item_is_checked_in_both_directions() {
     let error = replies.next().await.unwrap_err();
     assert!(matches!(&error, CallError::Failed(words) if words.contains(OTHER_SHAPE)), "{error}");
 
-    let (mut asked, mut replies) = peer.open_call::<Echo<Old, New>>(Headers::new(), None, S).await.unwrap();
+    let (mut asked, mut replies) = peer.open_call::<Echo<Old, New>>(None, S).await.unwrap();
     asked.send(&Old::Ping).await.unwrap();
     asked.send(&Old::Delete(7, padding(0))).await.unwrap();
     assert_eq!(replies.next().await.unwrap(), Some(New::Ping));

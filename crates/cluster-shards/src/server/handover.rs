@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::shards::Access;
-use cluster_manager::{LinkStream, NodeId};
+use cluster_manager::{LinkStream, NodeId, StreamOptions};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
@@ -102,7 +102,7 @@ impl<'a, S: Service> Handover<'a, S> {
         let limit = group.pause_budget / 4;
         let cluster = group.cluster.upgrade().ok_or(Refusal::Other)?;
         let header = wire::header(&purpose);
-        let opened = cluster.open_stream_with(member, group.channel, header, None, limit).await;
+        let opened = cluster.open_stream(member, group.channel, StreamOptions::new(limit).with_headers(header)).await;
         let mut stream = opened.map_err(|_unreachable| Refusal::Other)?;
         let offer = Offer { fingerprint: group.fingerprint, shard: self.slot.shard, token: self.token };
         let began = Instant::now();

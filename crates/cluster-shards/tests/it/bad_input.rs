@@ -1,7 +1,9 @@
 //! Wrong settings and failing services give a clear error, and other shards go on.
 
 use cluster_manager::shards::hash;
-use cluster_manager::{Cluster, ClusterConfig, Fate, HandlerError, Headers, Profile, TypedRequest as _, stream_fn};
+use cluster_manager::{
+    Cluster, ClusterConfig, Fate, HandlerError, Headers, Profile, StreamOptions, TypedRequest as _, stream_fn,
+};
 use cluster_shards::{Service, Shard, ShardError, Shards};
 use cluster_testkit::world::name_of;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -36,7 +38,8 @@ fn a_shard_is_taken_only_from_a_stream_that_says_that_it_is_an_offer() {
             headers.insert("cluster-shards", purpose).unwrap();
         }
         let answer = fleet.world.block_on(async {
-            let mut stream = cluster.open_stream_with(&name_of(4), Ask::CHANNEL, headers, None, S).await.unwrap();
+            let options = StreamOptions::new(S).with_headers(headers);
+            let mut stream = cluster.open_stream(&name_of(4), Ask::CHANNEL, options).await.unwrap();
             stream.write_all(&offer).await.ok()?;
             stream.flush().await.ok()?;
             stream.read_u8().await.ok()

@@ -150,9 +150,10 @@ metrics! { |m|
     requests_total Counter "" "requests made" => m.peers.requests;
     replies_total Counter "" "requests that were answered" => m.peers.replies;
     request_seconds Histogram "le" "how long answered requests took" => &m.peers.request_latency;
-    handled_total Counter "what" "messages and requests passed to local handlers, and their outcomes" => [
+    handled_total Counter "what" "messages, requests and streaming calls passed to local handlers, and their outcomes" => [
         ("messages", m.router.messages),
         ("requests", m.router.requests),
+        ("calls", m.router.calls),
         ("cancelled", m.router.cancelled),
         ("cut_short", m.router.cut_short),
         ("refused", m.router.refused),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_gossip::keys::{Cursor, Edit, KEY_LEN_MAX, KeyChange, KeyTable, MemberKeys};
 use cluster_pool::{
-    Channel, ConnectionManager, Context, HandlerError, Headers, ItemReceiver, ItemSender, StreamingCall,
+    Channel, ConnectionManager, Context, HandlerError, Headers, ItemReceiver, ItemSender, StreamOptions, StreamingCall,
 };
 use cluster_types::{Life, NodeId};
 use serde::{Deserialize, Serialize};
@@ -172,7 +172,8 @@ impl KeyObserver {
             let mut headers = Headers::new();
             headers.insert(PREFIX_HEADER, &self.prefix).map_err(|e| e.to_string())?;
             let connection = self.connections.get_connection_to_observe(&[]).await.map_err(|e| e.to_string())?;
-            connection.open_call::<ObserveKeys>(headers, None, CONNECT_TIMEOUT).await.map_err(|e| e.to_string())
+            let options = StreamOptions::new(CONNECT_TIMEOUT).with_headers(headers);
+            connection.open_call::<ObserveKeys>(None, options).await.map_err(|e| e.to_string())
         };
         match called.await {
             Ok((asked, heard)) => {

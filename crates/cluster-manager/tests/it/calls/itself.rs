@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use cluster_manager::pool::peer::NotSent;
 use cluster_manager::{
-    Cluster, Context, Headers, Message, OrderKey, Outcome, Priority, Received, Request, message_fn, request_fn,
+    Cluster, Context, Message, OrderKey, Outcome, Priority, Received, Request, StreamOptions, message_fn, request_fn,
     stream_fn,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -65,8 +65,8 @@ fn a_deadline_in_a_week_reaches_the_handler() {
         });
         to.router().on_stream(WORK, write).unwrap();
         within(&mut world, S, async {
-            let ends = Some(Instant::now() + week);
-            let mut stream = a.open_stream_with(to.node(), WORK, Headers::new(), ends, S).await.unwrap();
+            let options = StreamOptions::new(S).with_deadline(Instant::now() + week);
+            let mut stream = a.open_stream(to.node(), WORK, options).await.unwrap();
             assert_eq!(stream.read_u8().await.unwrap(), 7);
             assert_eq!(a.request(to.node(), WORK, "", week).await.unwrap().body[..], [7]);
         });

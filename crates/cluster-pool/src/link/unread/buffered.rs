@@ -37,6 +37,8 @@ pub(super) struct Buffered {
     role: StreamRole,
     /// The code with which the peer has reset it.
     reset: Option<CloseCode>,
+    /// Any other error that has ended it.
+    failure: Option<(io::ErrorKind, String)>,
     /// The bytes that were read ahead, the oldest first.
     chunks: VecDeque<Bytes>,
     /// The bytes in `chunks`.
@@ -63,6 +65,7 @@ impl Buffered {
             half: Some(half),
             role,
             reset: None,
+            failure: None,
             chunks: VecDeque::new(),
             len: 0,
             rest: Rest::Open,
@@ -94,14 +97,19 @@ impl Buffered {
         self.poll_half(cx, buf)
     }
 
-    /// Reads from the transport's half. After its release, repeats how it has ended.
+    /// Reads from the transport's half. An error is repeated here, because the transport may follow it with a clean end.
     fn poll_half(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Some(half) = &mut self.half else {
-            return Poll::Ready(self.reset.map_or(Ok(()), |code| Err(StreamEnded(code).into())));
-        };
+        if let Some(code) = self.reset {
+            return Poll::Ready(Err(StreamEnded(code).into()));
+        }
+        if let Some((kind, words)) = &self.failure {
+            return Poll::Ready(Err(io::Error::new(*kind, words.clone())));
+        }
+        let Some(half) = &mut self.half else { return Poll::Ready(Ok(())) };
         let read = Pin::new(&mut **half).poll_read(cx, buf);
         if let Poll::Ready(Err(error)) = &read {
-            self.reset = self.reset.or(stream_code(error));
+            self.reset = stream_code(error);
+            self.failure = self.reset.is_none().then(|| (error.kind(), error.to_string()));
         }
         read
     }

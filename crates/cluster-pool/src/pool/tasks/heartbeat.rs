@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use crate::link::Link;
 use crate::link::drain::StreamCounts;
+use crate::link::lifeline::LifelineState;
 
 /// How often a ping is sent.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +39,11 @@ const OWN_GAP: Duration = Duration::from_secs(2);
 /// Received within the timeout, this many bytes prove that the peer is alive: retransmissions of lost packets amount to
 /// less.
 const BUSY_BYTES: u64 = 64 * 1024;
+
+/// A reported crash is confirmed when nothing arrives while this many pings in a row are sent.
+const CONFIRMING_PINGS: u32 = 5;
+/// The least time between them: twice as long as QUIC may delay an acknowledgement.
+const CONFIRMING_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 /// The length of a long ping. It fits the shortest packets that QUIC allows a path.
 const PADDED_LEN: usize = 1_100;
@@ -80,6 +86,25 @@ fn datagram(link: &Link, kind: u8, number: u64) -> Bytes {
     bytes[1..9].copy_from_slice(&number.to_le_bytes());
     bytes[9..].copy_from_slice(&link.clock().stamp(Instant::now()).to_le_bytes());
     Bytes::copy_from_slice(if link.is_between_members() { &bytes } else { &bytes[..9] })
+}
+
+/// Confirms a kernel's report that the peer's process has ended. A firewall can forge that, so the link is closed only if
+/// the peer is silent too. Its last packets may still be on their way, so the silence need not begin at once.
+pub(crate) async fn close_if_silent(link: &Link) {
+    let mut unanswered = 0;
+    for _ in 0..4 * CONFIRMING_PINGS {
+        let received = link.bytes().1;
+        // The heartbeat counts from 1, and so ignores the answer.
+        if link.send_datagram(datagram(link, PING, 0)).is_err() {
+            return;
+        }
+        tokio::time::sleep(CONFIRMING_INTERVAL_MIN.max(link.rtt())).await;
+        unanswered = if link.bytes().1 == received { unanswered + 1 } else { 0 };
+        if unanswered == CONFIRMING_PINGS {
+            link.note_lifeline(LifelineState::EndConfirmed);
+            return link.close(CloseCode::SILENT);
+        }
+    }
 }
 
 impl Heartbeat {

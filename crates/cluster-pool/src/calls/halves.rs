@@ -1,0 +1,170 @@
+//! The two handles that each side of a call has. They encode and decode the items, and leave all else to their [`Side`].
+
+use std::fmt;
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::BytesMut;
+use cluster_types::envelope::{self, HEADER_LEN};
+use futures_util::stream::Stream;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::error::CallError;
+use super::frames::{Item, Outgoing};
+use super::{ITEM_LEN_MAX, StreamingCall};
+use crate::message::Checksum;
+use crate::message::encoding::Encoding;
+use crate::typed::{Decode, TypedError, decode_named, encode_named};
+use crate::wire;
+
+/// What the two halves of a caller or of a handler share.
+pub(super) trait Side: Send + Sync {
+    fn poll_send(&self, cx: &Context<'_>, frame: &mut Outgoing) -> Poll<Result<(), CallError>>;
+
+    /// Repeats the end, once it has returned one.
+    fn poll_item(&self, cx: &Context<'_>) -> Poll<Result<Option<Item>, CallError>>;
+
+    /// The last item cannot be decoded, which ends the items with this error.
+    fn note_unreadable(&self, error: &TypedError);
+
+    fn drop_sender(&self, is_finished: bool);
+
+    fn drop_receiver(&self);
+}
+
+/// The halves of a side that sends `S` and receives `R`.
+pub(super) fn halves<C: StreamingCall, S, R: Serialize + DeserializeOwned>(
+    side: Arc<dyn Side>,
+) -> (ItemSender<S>, ItemReceiver<R>) {
+    let sender = ItemSender {
+        side: Arc::clone(&side),
+        name: C::name(),
+        encoding: C::ENCODING,
+        checksum: Some(None),
+        is_finished: false,
+        of: PhantomData,
+    };
+    let decode: Decode<R> = |body, checksum| decode_named(C::name(), C::ENCODING, body, checksum);
+    (sender, ItemReceiver { side, decode, has_yielded_error: false })
+}
+
+/// Sends this side's items.
+///
+/// If the caller drops it without calling [`finish`](Self::finish), the call is cancelled. A handler's items end when it
+/// returns. If it has moved the sender into a task that still has it then, the call goes on, and succeeds only if that
+/// task calls `finish`.
+pub struct ItemSender<T> {
+    side: Arc<dyn Side>,
+    /// The call's name.
+    name: &'static str,
+    encoding: Encoding,
+    /// That of the last item that was sent, or `None` if that is in doubt.
+    checksum: Option<Option<Checksum>>,
+    is_finished: bool,
+    of: PhantomData<fn(T)>,
+}
+
+impl<T> fmt::Debug for ItemSender<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ItemSender")
+    }
+}
+
+impl<T: Serialize> ItemSender<T> {
+    /// Sends one item. Waits while the other side's receive window is full.
+    ///
+    /// # Errors
+    /// The item cannot be encoded or is [too long](ITEM_LEN_MAX), or the call has ended. A caller then gets the same
+    /// error as from its receiver, such as the handler's rejection. The replies before it can still be read.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe: the item may have been sent, or a part of it, and then every later `send` fails.
+    pub async fn send(&mut self, item: &T) -> Result<(), CallError> {
+        let (body, checksum) = encode_named(self.name, self.encoding, item)?;
+        if body.len() > ITEM_LEN_MAX {
+            return Err(CallError::TooLong { len: body.len() });
+        }
+        let mut frame = BytesMut::with_capacity(wire::CHECKSUM_FRAME_LEN + HEADER_LEN + body.len());
+        // It is taken, because nobody knows whether the frame of a cancelled `send` goes out.
+        if Some(checksum) != self.checksum.take() {
+            wire::item_checksum(&mut frame, checksum);
+        }
+        frame.extend_from_slice(&envelope::header(wire::KIND_ITEM, body.len()));
+        frame.extend_from_slice(&body);
+        drop(body);
+        let mut frame = Outgoing::new(frame.freeze());
+        poll_fn(|cx| self.side.poll_send(cx, &mut frame)).await?;
+        self.checksum = Some(checksum);
+        Ok(())
+    }
+
+    /// Says that all items have been sent. A handler needs this only in a task that outlives it.
+    pub fn finish(mut self) {
+        self.is_finished = true;
+    }
+}
+
+impl<T> Drop for ItemSender<T> {
+    fn drop(&mut self) {
+        self.side.drop_sender(self.is_finished);
+    }
+}
+
+/// Receives the other side's items. If the caller drops it before the end, the call is cancelled. If a handler drops it,
+/// further items are discarded.
+///
+/// It is also a [`Stream`] of results. That ends after its first error, so that `collect` returns.
+pub struct ItemReceiver<T> {
+    side: Arc<dyn Side>,
+    decode: Decode<T>,
+    /// Whether it has done so as a `Stream`.
+    has_yielded_error: bool,
+}
+
+impl<T> fmt::Debug for ItemReceiver<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ItemReceiver")
+    }
+}
+
+impl<T> ItemReceiver<T> {
+    /// The next item, or `None` when the other side has sent all of them and has succeeded.
+    ///
+    /// # Errors
+    /// The call ended in any other way. Later calls return the same error.
+    ///
+    /// # Cancel safety
+    /// Safe: no item is lost.
+    pub async fn next(&mut self) -> Result<Option<T>, CallError> {
+        poll_fn(|cx| self.poll_item(cx)).await
+    }
+
+    fn poll_item(&self, cx: &Context<'_>) -> Poll<Result<Option<T>, CallError>> {
+        let Some(Item { body, checksum }) = ready!(self.side.poll_item(cx))? else { return Poll::Ready(Ok(None)) };
+        let item = (self.decode)(&body, checksum).inspect_err(|error| self.side.note_unreadable(error))?;
+        Poll::Ready(Ok(Some(item)))
+    }
+}
+
+impl<T> Stream for ItemReceiver<T> {
+    type Item = Result<T, CallError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.has_yielded_error {
+            return Poll::Ready(None);
+        }
+        let next = ready!(self.poll_item(cx));
+        self.has_yielded_error = next.is_err();
+        Poll::Ready(next.transpose())
+    }
+}
+
+impl<T> Drop for ItemReceiver<T> {
+    fn drop(&mut self) {
+        self.side.drop_receiver();
+    }
+}
