@@ -1,5 +1,6 @@
 //! Clients of real server processes, which are killed. A call that a server holds is never answered, and its timeout is
-//! longer than the test. So only the kernel's report can end one such call while another on the same link still waits.
+//! longer than the test. A call that may be repeated goes elsewhere at the kernel's report, and the others fail once the
+//! server's silence has confirmed it.
 
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener};
@@ -11,7 +12,7 @@ use cluster_manager::pool::client::{AvoidReason, HostHealth, RetryError};
 use cluster_manager::pool::{Policy, Role};
 use cluster_manager::{
     CallError, Channel, Cluster, ClusterBuilder, ConnectionConfig, ConnectionManager, Credentials, Fate, NodeId, Pki,
-    Profile, Retry, Router, TypedRequest, follow_members,
+    Profile, Retry, Router, StreamingCall, TypedRequest, follow_members,
 };
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
@@ -39,6 +40,15 @@ struct Name {
 impl TypedRequest for Name {
     const CHANNEL: Channel = Channel(1);
     type Reply = String;
+}
+
+/// The server sends one row, and never ends.
+struct Rows;
+
+impl StreamingCall for Rows {
+    const CHANNEL: Channel = Name::CHANNEL;
+    type Request = ();
+    type Reply = u8;
 }
 
 type Call<'a> = LocalBoxFuture<'a, Result<String, RetryError<CallError>>>;
@@ -71,6 +81,10 @@ async fn server() {
             }
             Ok(name)
         }
+    });
+    let router = router.on_call::<Rows>(async |_, _, mut rows| {
+        rows.send(&7).await?;
+        std::future::pending().await
     });
     let cluster = builder.router(router.open_to_clients(Name::CHANNEL).build().unwrap()).start().await.unwrap();
     if let Ok(seed) = std::env::var(SEED) {
@@ -171,18 +185,13 @@ async fn hold_lifelines(client: &ConnectionManager, names: &[&str]) {
 /// Kills `a` under two calls. Returns the one that may not be repeated, after the other has been answered by `b`.
 async fn kill_under_calls<'a>(a: &mut Server, client: &'a ConnectionManager) -> Call<'a> {
     hold_lifelines(client, &["a", "b"]).await;
-    let mut unrepeatable = a.hold(client, Retry::WhenUnsent).await;
+    let unrepeatable = a.hold(client, Retry::WhenUnsent).await;
     let repeatable = a.hold(client, Retry::Always).await;
     a.kill();
-    tokio::select! {
-        biased;
-        ended = &mut unrepeatable => panic!("the call that may not be repeated has ended first: {ended:?}"),
-        answer = bounded(TIMEOUT, "an answer", repeatable) => assert_eq!(answer.unwrap(), "b"),
-    }
+    assert_eq!(bounded(TIMEOUT, "an answer", repeatable).await.unwrap(), "b");
     for _ in 0..10 {
         assert_eq!(bounded(TIMEOUT, "an answer", ask(client, "", Retry::WhenUnsent)).await.unwrap(), "b");
     }
-    assert!((&mut unrepeatable).now_or_never().is_none(), "it may have run, and is not aborted");
     assert_eq!((client.metrics().retries, client.metrics().failed), (1, 0));
     unrepeatable
 }
@@ -214,14 +223,28 @@ async fn a_following_client_leaves_the_killed_node_that_it_observes() {
 }
 
 #[tokio::test]
-#[cfg_attr(not(long_tests), ignore = "long")]
 async fn a_call_that_a_killed_server_held_may_have_run() {
     let keys = Keys::new();
     let (mut a, b) = (Server::start(&keys, "a", None).await, Server::start(&keys, "b", None).await);
     let client = keys.client(ConnectionConfig::new([&a.addr, &b.addr])).await;
     let waiting = kill_under_calls(&mut a, &client).await;
-    let error = bounded(TIMEOUT, "the link times out", waiting).await.unwrap_err();
+    let error = bounded(TIMEOUT, "the link ends", waiting).await.unwrap_err();
     assert_eq!(error.fate(), Fate::MaybeDelivered);
+}
+
+/// Only the confirmation gives this reason. The heartbeat, 7 s later, would speak of silence.
+#[tokio::test]
+async fn a_clients_stream_fails_once_the_crash_is_confirmed() {
+    let keys = Keys::new();
+    let mut a = Server::start(&keys, "a", None).await;
+    let client = keys.client(ConnectionConfig::new([&a.addr])).await;
+    hold_lifelines(&client, &["a"]).await;
+    let (_items, mut rows) = client.open_call::<Rows>(None, Retry::Always, TIMEOUT).await.unwrap();
+    assert_eq!(bounded(TIMEOUT, "a row", rows.next()).await.unwrap(), Some(7));
+    a.kill();
+    let error = bounded(TIMEOUT, "the end", rows.next()).await.unwrap_err();
+    assert_eq!(error.to_string(), "the call was interrupted: the link to a has ended: its process has ended");
+    assert_eq!((error.fate(), client.metrics().retries), (Fate::MaybeDelivered, 0));
 }
 
 /// A node closes its TCP port before it drains, which a client must not take for the end of the process.

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cluster_pool::{
-    CallError, Channel, Context, Fate, HandlerError, Headers, ItemReceiver, ItemSender, OwnedPeer, Peer, Router,
-    StreamingCall, TypedError,
+    CallError, Channel, Context, Fate, HandlerError, ItemReceiver, ItemSender, OwnedPeer, Peer, Router, StreamingCall,
+    TypedError,
 };
 use tokio::sync::Notify;
 
@@ -46,7 +46,7 @@ fn adding() -> (Speaker, Speaker, OwnedPeer) {
 }
 
 async fn open(peer: &Peer, lasts: Option<Duration>) -> (ItemSender<i64>, ItemReceiver<(i64, String)>) {
-    in_time("a call", peer.open_call::<Sums>(Headers::new(), lasts, TIMEOUT)).await.unwrap()
+    in_time("a call", peer.open_call::<Sums>(lasts, TIMEOUT)).await.unwrap()
 }
 
 #[tokio::test]
@@ -73,19 +73,14 @@ async fn how_it_ended_is_reported_after_everything_else() {
     let ends = [
         (-1, "the call was rejected: nothing below zero", Fate::NotSent),
         (-2, "the remote handler failed: half way", Fate::MaybeDelivered),
-        (-3, "the call was interrupted: cancelled", Fate::MaybeDelivered),
+        (-3, "the remote handler failed: the handler panicked", Fate::MaybeDelivered),
     ];
     for (number, words, fate) in ends {
         let (mut numbers, mut sums) = open(&peer, None).await;
         numbers.send(&5).await.unwrap();
         numbers.send(&number).await.unwrap();
-        // A panic may discard the items sent before it.
-        let mut last = in_time("something", sums.next()).await;
-        if let Ok(said) = &last {
-            assert_eq!(said.as_ref().map(|(sum, _)| *sum), Some(5));
-            last = in_time("an end", sums.next()).await;
-        }
-        let error = last.unwrap_err();
+        assert_eq!(in_time("a sum", sums.next()).await.unwrap().unwrap().0, 5);
+        let error = in_time("an end", sums.next()).await.unwrap_err();
         assert_eq!((error.to_string().as_str(), error.fate()), (words, fate));
     }
     b.router.remove(Sums::CHANNEL);
@@ -110,11 +105,11 @@ impl StreamingCall for Echoes {
 #[tokio::test]
 async fn a_call_type_mismatch_is_reported_at_the_first_item() {
     let (_a, b, peer) = adding();
-    let open = || peer.open_call::<Echoes>(Headers::new(), None, TIMEOUT);
+    let open = || peer.open_call::<Echoes>(None, TIMEOUT);
     let (mut numbers, mut echoes) = in_time("a call", open()).await.unwrap();
     numbers.send(&5).await.unwrap();
     let error = in_time("an end", echoes.next()).await.unwrap_err();
-    let words = "the remote handler failed: 3 bytes are not a Sums: the sender uses a different type on this channel, or a different name for it";
+    let words = "the call was rejected as a type mismatch: 3 bytes are not a Sums: the sender uses a different type on this channel, or a different name for it";
     assert_eq!(error.to_string(), words);
 
     // If the called side sends the first item, its caller detects the mismatch.
