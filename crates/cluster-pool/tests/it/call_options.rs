@@ -206,7 +206,10 @@ async fn a_retry_serves_halves_in_different_tasks() {
         let servers = [("a", first), ("b", second)]
             .map(|(name, router)| cluster.node(name, router.build().unwrap(), PoolConfig::new()));
         let client = client_of(&mut cluster, &servers).await;
-        let to_a = client.preferring(&servers[0].name);
+        let to_a = client.preferring(servers[0].name());
+        // The client learns a host's node only by dialling it, so the first choice may miss.
+        drop(to_a.get_connection().await.unwrap());
+        assert_eq!(to_a.get_connection().await.unwrap().node(), servers[0].name());
         let (mut items, replies) = to_a.open_call::<Upload>(None, Retry::Always, S).await.unwrap();
         let mut reading = JoinSet::new();
         reading.spawn(replies.try_collect::<Vec<_>>());
