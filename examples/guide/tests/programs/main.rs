@@ -37,6 +37,7 @@ mod shards_timers;
 mod simulation;
 mod simulation_restarts;
 mod streams_bytes;
+mod streams_gather;
 mod streams_values;
 mod tower_service;
 mod versioning;

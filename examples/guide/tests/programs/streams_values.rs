@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_manager::{
-    Channel, Cluster, Context, Encoding, HandlerError, ItemReceiver, ItemSender, NodeId, StreamingCall,
+    Channel, Cluster, Encoding, HandlerError, ItemReceiver, ItemSender, NodeId, Router, StreamingCall,
 };
 
 /// The caller says where to begin and receives one line after another.
@@ -17,7 +17,7 @@ impl StreamingCall for ReadLog {
 }
 
 async fn serve(mut asked: ItemReceiver<u64>, mut lines: ItemSender<String>) -> Result<(), HandlerError> {
-    let Ok(Some(first)) = asked.next().await else { return Err(HandlerError::rejected("say where to begin")) };
+    let first = asked.next().await?.ok_or(HandlerError::rejected("say where to begin"))?;
     for number in first..first + 3 {
         lines.send(&format!("line {number}")).await?;
     }
@@ -39,8 +39,8 @@ async fn read_log(cluster: &Cluster, node: &NodeId) -> Result<Vec<String>, Box<d
 async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let authority = Cluster::local_authority("demo")?;
     let a = Cluster::local("a", &authority).start().await?;
-    let b = Cluster::local("b", &authority).start().await?;
-    b.router().on_call::<ReadLog, _, _>(|_from: Context, asked, lines| serve(asked, lines))?;
+    let router = Router::builder().on_call::<ReadLog>(|_from, asked, lines| serve(asked, lines)).build()?;
+    let b = Cluster::local("b", &authority).router(router).start().await?;
     a.join([b.local_addr()]).await?;
     a.wait_for(2).await;
 
