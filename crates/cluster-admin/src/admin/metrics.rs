@@ -50,7 +50,7 @@ impl Exporter {
     async fn page(&self) -> String {
         let rendering = async {
             let mut render = Arc::clone(&self.render).lock_owned().await;
-            tokio::task::spawn_blocking(move || render()).await
+            tokio::task::spawn_blocking(move || render.as_mut()()).await
         };
         let why = match tokio::time::timeout(RENDER_TIMEOUT, rendering).await {
             Ok(Ok(page)) => {
