@@ -32,7 +32,7 @@ pub(super) const SLOW: Channel = Channel(2);
 pub(super) const ALL_SLOW: [Channel; 4] = [SLOW, Channel(11), Channel(12), Channel(13)];
 /// Sends 4 MiB, as a reply or on a stream.
 pub(super) const DOWNLOAD: Channel = Channel(4);
-/// Like a slow handler of streams, but reads a byte twice a second until the release.
+/// Like a slow handler of streams, but reads a byte every 4 s until the release.
 pub(super) const TRICKLE: Channel = Channel(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl World {
             let released = of_trickle.clone();
             async move {
                 let mut len = 0;
-                while tokio::time::timeout(S / 2, released.cancelled()).await.is_err() {
+                while tokio::time::timeout(4 * S, released.cancelled()).await.is_err() {
                     // The first read takes all that the router has read along with the stream's head.
                     len += stream.read(&mut vec![0; if len == 0 { 8 << 10 } else { 1 }]).await.unwrap_or(0) as u64;
                 }

@@ -223,6 +223,7 @@ impl Joiner {
         } else {
             // Fails only if the stream is already finished or reset.
             let _ = state.stream.finish();
+            joining.finishing.lock().remove(&state.stream.id());
         }
     }
 

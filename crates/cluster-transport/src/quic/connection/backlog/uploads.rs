@@ -1,5 +1,5 @@
 //! Aborts the uploads of a client's name that have been unread longest, while a connection has overdrawn that name's
-//! memory. Uploads that are being read, however slowly, only wait.
+//! memory. Uploads that are being read, even slowly, only wait.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -8,8 +8,9 @@ use tokio::sync::Notify;
 
 use crate::quic::connection::client_memory::ClientMemory;
 
-/// An upload is unread if none of its waiting data has been read for this long.
-const UNREAD_AFTER: Duration = Duration::from_secs(1);
+/// An upload is unread if none of its waiting data has been read for this long. Between two reads, a sound handler may
+/// wait some seconds for a database or a disk.
+const UNREAD_AFTER: Duration = Duration::from_secs(10);
 
 /// The uploads of a name are looked at this often, at most, by one connection.
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(100);
