@@ -72,6 +72,14 @@ impl<'a> Change<'a> {
         if rows.is_empty() { Err(overtaken()) } else { Ok(rows) }
     }
 
+    /// Gives the rows of an export a role, as a compare-and-set.
+    pub(super) async fn advance_export(&self, group: &GroupRow, to: Role) -> io::Result<()> {
+        if !self.groups().await?.0.contains(group) {
+            return Err(overtaken());
+        }
+        self.rename(group.id, to.label(&group.name), 0).await
+    }
+
     /// Closes a name, or changes the reason. Fails if an open group has it.
     pub(super) async fn close(&self, name: &str, reason: Closure) -> io::Result<()> {
         self.free(name).await?;
@@ -222,7 +230,7 @@ impl<'a> Change<'a> {
 
     /// As [`fence`](Self::fence), with a reason that every release knows, and that stops no backup of the other groups.
     pub(super) async fn fence_for_export(&self, group: &GroupRow) -> io::Result<()> {
-        self.fence_as(group, Role::Exported, Closure::MovedOut).await
+        self.fence_as(group, Role::Exporting, Closure::MovedOut).await
     }
 
     async fn fence_as(&self, GroupRow { id, name, .. }: &GroupRow, role: Role, reason: Closure) -> io::Result<()> {

@@ -30,7 +30,7 @@ pub(super) async fn run(url: &str, source: &Source, path: &Path, closes: bool) -
         }
     } else {
         // This writes, so the fence has reached the synchronous standbys even if its own commit was interrupted.
-        archive.change(async |change| change.advance(Role::Exported, Role::Exported).await).await?;
+        archive.change(async |change| change.advance_export(&group, group.role).await).await?;
     }
     let group = &group;
     // Every change moves a head, except for a message from another group, which changes the counts.
@@ -52,6 +52,9 @@ pub(super) async fn run(url: &str, source: &Source, path: &Path, closes: bool) -
     }
     writer.end_group()?;
     output.finish()?;
+    if closes {
+        archive.change(async |change| change.advance_export(group, Role::Exported).await).await?;
+    }
     say(&format!("exported {}: {}", group.name, before.0.counts));
     for other in groups.with(Role::Open).iter().filter(|other| other.id != group.id) {
         say(&format!("the group {:?} is not in this export; `backup` and `move` take all groups", other.name));
@@ -76,7 +79,13 @@ pub(super) async fn reopen(url: &str, name: &str) -> io::Result<()> {
     let reopen = async |change: &Change<'_>| {
         let groups = change.groups().await?;
         let Some(group) = groups.exported(name) else {
-            let closed = Vec::from_iter(groups.with(Role::Exported).into_iter().map(|group| group.name));
+            let closed = Vec::from_iter(
+                [Role::Exporting, Role::Exported]
+                    .map(|role| groups.with(role))
+                    .concat()
+                    .into_iter()
+                    .map(|group| group.name),
+            );
             return Err(failed(format!(
                 "`export --close` has left the rows of {closed:?} here, and not of this group: see `cluster-durable groups`"
             )));

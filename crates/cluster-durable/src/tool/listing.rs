@@ -35,6 +35,7 @@ async fn describe(snapshot: &Snapshot<'_>) -> io::Result<Vec<String>> {
             Role::Source(_, SourcePhase::Fenced) => "the source of an unfinished `move`",
             Role::Source(_, SourcePhase::Undoing) => "the source of an unfinished `undo-move`",
             Role::Source(_, SourcePhase::Retired) => "old rows that a move has kept until `prune`",
+            Role::Exporting => "the source of an unfinished `export --close`",
             Role::Exported => "old rows that an export has kept until `remove`",
             Role::Closed(reason) => {
                 lines.push(format!("{name}: closed, because {reason}"));

@@ -64,6 +64,12 @@ fn removable(groups: &Groups, name: &str) -> io::Result<GroupRow> {
         match group.role {
             Role::Source(_, SourcePhase::Retired) => return Err(unpruned(name)),
             Role::Source(..) => return Err(unfinished_move(name)),
+            Role::Exporting => {
+                return Err(failed(format!(
+                    "the export of the group {name:?} is not finished, so these rows may be the only copy: run \
+                     `export --close` again, or `reopen`"
+                )));
+            }
             _ => {}
         }
     }

@@ -25,7 +25,9 @@ pub(super) enum Role {
     Removed,
     /// It has the data that a move has taken out of service.
     Source(MoveId, SourcePhase),
-    /// It has the data that `export --close` has taken out of service.
+    /// `export --close` has taken its data out of service, and has written no whole file of it yet.
+    Exporting,
+    /// As `Exporting`, once the file is whole.
     Exported,
     /// It has no data, and records that this store is a move's target. Once that is published, its origin is the id of
     /// the new group, or of the one that a later change of shards has made of it.
@@ -67,6 +69,7 @@ impl Role {
             Self::Open | Self::Closed(_) | Self::Unknown => return name.to_owned(),
             Self::Init => return INIT_MARK.to_owned(),
             Self::Staged => return format!("{HIDDEN}importing {name}"),
+            Self::Exporting => return format!("{HIDDEN}exporting {name}"),
             Self::Exported => return format!("{HIDDEN}exported {name}"),
             Self::Removed => return format!("{HIDDEN}removed {name}"),
             Self::Source(id, SourcePhase::Fenced) => (id, "fenced"),
@@ -93,6 +96,7 @@ impl Role {
     fn parse_hidden(label: &str) -> Option<(Self, &str)> {
         let (phase, rest) = match label.split_once(' ')? {
             ("importing", name) => return Some((Self::Staged, name)),
+            ("exporting", name) => return Some((Self::Exporting, name)),
             ("exported", name) => return Some((Self::Exported, name)),
             ("removed", name) => return Some((Self::Removed, name)),
             of_move => of_move,
@@ -155,7 +159,7 @@ impl Groups {
     /// Whether this store has or once had the group with this name and origin. A removed row has lost only its name.
     pub(super) fn has_had(&self, name: &str, origin: u64) -> bool {
         self.0.iter().filter(|group| group.origin == origin).any(|group| match group.role {
-            Role::Open | Role::Source(..) | Role::Exported => group.name == name,
+            Role::Open | Role::Source(..) | Role::Exporting | Role::Exported => group.name == name,
             role => role == Role::Removed,
         })
     }
@@ -169,8 +173,9 @@ impl Groups {
         self.named(name).find(|group| matches!(group.role, Role::Open | Role::Closed(_)))
     }
 
+    /// The rows that `export --close` has kept, whether it has finished or not.
     pub(super) fn exported(&self, name: &str) -> Option<&GroupRow> {
-        self.named(name).find(|group| group.role == Role::Exported)
+        self.named(name).find(|group| matches!(group.role, Role::Exporting | Role::Exported))
     }
 
     /// The open group of this name.
@@ -293,7 +298,7 @@ impl Groups {
                     return Err(failed(format!("{}; {advice}", unfinished_move(name))));
                 }
                 Role::Source(id, SourcePhase::Retired) if self.incoming(id).is_none() => return Err(unpruned(name)),
-                Role::Exported => return Err(has_exported_rows(name)),
+                Role::Exporting | Role::Exported => return Err(has_exported_rows(name)),
                 _ => {}
             }
         }
