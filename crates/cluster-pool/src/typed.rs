@@ -89,10 +89,18 @@ fn encode<T: Serialize>(encoding: Encoding, value: &T) -> Result<Encoded, TypedE
 
 /// Appends the encoded value to `start`.
 fn encode_after<T: Serialize>(start: &[u8], encoding: Encoding, value: &T) -> Result<Encoded, TypedError> {
-    let failed = |reason| TypedError::Encode { type_name: name_of::<T>(), reason };
     let mut bytes = Vec::with_capacity(FIRST_CAPACITY);
     bytes.extend_from_slice(start);
-    encoding.encode(value, bytes).map(|(bytes, checksum)| (bytes.into(), checksum)).map_err(failed)
+    encode_into(bytes, encoding, value).map(|(bytes, checksum)| (bytes.into(), checksum))
+}
+
+/// Like [`encode_after`], in the caller's buffer.
+pub(crate) fn encode_into<T: Serialize>(
+    bytes: Vec<u8>,
+    encoding: Encoding,
+    value: &T,
+) -> Result<(Vec<u8>, Option<Checksum>), TypedError> {
+    encoding.encode(value, bytes).map_err(|reason| TypedError::Encode { type_name: name_of::<T>(), reason })
 }
 
 fn decode<T: Serialize + DeserializeOwned>(
@@ -145,7 +153,7 @@ fn mark(name: &str) -> [u8; 2] {
 
 /// The two bytes that a body begins with: inverted for MessagePack, so that neither encoding is read as the other. A
 /// third encoding would need a mark of its own here, and a place in `decode_named` and `decode_plain`.
-fn mark_in(name: &str, encoding: Encoding) -> [u8; 2] {
+pub(crate) fn mark_in(name: &str, encoding: Encoding) -> [u8; 2] {
     mark(name).map(|byte| if encoding == Encoding::MessagePack { !byte } else { byte })
 }
 

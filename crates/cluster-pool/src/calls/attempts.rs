@@ -4,13 +4,16 @@
 //! one that its host owes an answer. It adds to the host's load by holding its connection.
 
 use std::pin::pin;
+use std::task::{Context, Poll, ready};
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::error::CallError;
 use crate::client::{Attempts, CallOutcome, ConnectionManager, LateOutcome, ManagedConnection, Retry, RetryError};
 use crate::link::LinkStream;
 use crate::message::{Channel, StreamOptions};
+use crate::peer::Fate;
 use crate::sync::any_executor::anywhere;
 
 /// The host of an attempt.
@@ -20,16 +23,26 @@ pub(super) struct Host {
     channel: Channel,
     began: Instant,
     has_replied: bool,
+    departure: BoxFuture<'static, ()>,
     /// Keeps the client open.
     _client: ConnectionManager,
 }
 
 impl Host {
-    fn new(client: &ConnectionManager, connection: ManagedConnection, channel: Channel) -> Self {
+    fn new(Dialler { client, attempts, channel, .. }: &Dialler, connection: ManagedConnection) -> Self {
+        let departs = attempts.until_host_departs(&connection);
+        let departure = Box::pin(async move { anywhere(pin!(departs)).await });
         let tracked = connection.track();
         let outcome = client.late_outcome(&tracked);
         tracked.finish(CallOutcome::Inconclusive);
-        Self { connection, outcome, channel, began: Instant::now(), has_replied: false, _client: client.clone() }
+        let (channel, began) = (*channel, Instant::now());
+        Self { connection, outcome, channel, began, has_replied: false, departure, _client: client.clone() }
+    }
+
+    /// Ready with the attempt's error when it is to be given up for another, which is then paid for.
+    pub(super) fn poll_departure(&mut self, cx: &mut Context<'_>) -> Poll<CallError> {
+        ready!(self.departure.as_mut().poll(cx));
+        Poll::Ready(CallError::CutShort(format!("{} has exited, or left the followed members", self.connection.node())))
     }
 
     /// An item has come, or a successful end.
@@ -82,7 +95,17 @@ impl Dialler {
         Box::new(Self { client: client.clone(), attempts, channel, options })
     }
 
-    /// The first attempt, or the one after that which has `failed`. An error is counted in the client's metrics.
+    /// Whether an attempt before the present one may have had an effect.
+    pub(super) const fn earlier(&self) -> Fate {
+        self.attempts.earlier()
+    }
+
+    /// The present attempt is given up because of [`Host::poll_departure`].
+    pub(super) fn note_departure(&mut self) {
+        self.attempts.note_departure();
+    }
+
+    /// The next attempt, perhaps after one that has `failed`. An error is counted in the client's metrics.
     pub(super) async fn open(
         mut self: Box<Self>,
         failed: Option<(Host, CallError)>,
@@ -97,9 +120,10 @@ impl Dialler {
         mut failed: Option<(Host, CallError)>,
     ) -> Result<(LinkStream, Host), RetryError<CallError>> {
         loop {
-            let connection = self.attempts.connect_after(failed.map(|(host, error)| (host.connection, error))).await?;
-            let host = Host::new(&self.client, connection, self.channel);
             let StreamOptions { headers, deadline, timeout, .. } = self.options.clone();
+            let last = failed.map(|(host, error)| (host.connection, error));
+            let connection = self.attempts.connect_after(last, timeout).await?;
+            let host = Host::new(self, connection);
             let error = match host.connection.open_stream(self.channel, headers, deadline, timeout).await {
                 Ok(stream) => return Ok((stream, host)),
                 Err(error) => CallError::Peer(error),

@@ -68,6 +68,7 @@ impl UntypedCall {
             written: 0,
             host: None,
             dialler: None,
+            earlier: Fate::NotSent,
             retrying: None,
             _handler: None,
         }))
@@ -75,6 +76,7 @@ impl UntypedCall {
 
     pub(super) fn of_client(Attempt { stream, host, dialler }: Attempt, deadline: Option<Instant>) -> Self {
         let mut call = Self::new(stream, deadline);
+        call.0.earlier = dialler.earlier();
         (call.0.host, call.0.dialler) = (Some(host), Some(dialler));
         call
     }
@@ -125,6 +127,8 @@ struct State {
     host: Option<Host>,
     /// Set while a further attempt may follow.
     dialler: Option<Box<Dialler>>,
+    /// Whether an attempt before this one may have had an effect. The dialler knows that too, but may be gone.
+    earlier: Fate,
     retrying: Option<Retrying>,
     _handler: Option<JoinSet<()>>,
 }
@@ -148,7 +152,9 @@ impl State {
     fn poll_send(&mut self, cx: &mut Context<'_>, frame: &mut Outgoing) -> Poll<Result<(), CallError>> {
         loop {
             let step = match (&self.end, &self.stopped) {
-                (Some(Err(error)), _) => return Poll::Ready(Err(error.repeated())),
+                (Some(Err(error)), _) | (Some(Ok(())), Some(Stopped { error: error @ CallError::Late, .. })) => {
+                    return Poll::Ready(Err(error.repeated()));
+                }
                 (Some(Ok(())), Some(_)) => {
                     let words = "the handler has succeeded, and reads no more items";
                     return Poll::Ready(Err(CallError::CutShort(words.into())));
@@ -165,7 +171,7 @@ impl State {
                 }
             };
             if step.is_pending() {
-                ready!(self.poll_deadline(cx));
+                ready!(self.poll_give_up(cx));
             }
         }
     }
@@ -205,7 +211,15 @@ impl State {
             Some(CloseCode::DONE) => (READ_AHEAD_MAX, None),
             _ => (ITEM_LEN_MAX, Some(timer(Instant::now() + OUTCOME_WAIT))),
         };
-        self.stopped = Some(Stopped { error: cut_short(self.name, error), room, patience });
+        self.stopped = Some(Stopped { error: self.of_all_attempts(cut_short(self.name, error)), room, patience });
+    }
+
+    /// The error of this attempt, unless its fate would hide that an earlier one may have had an effect.
+    fn of_all_attempts(&self, error: CallError) -> CallError {
+        if self.earlier == Fate::NotSent || error.fate() != Fate::NotSent {
+            return error;
+        }
+        CallError::CutShort(format!("an earlier attempt may have had an effect, and then {error}"))
     }
 
     /// One step of a sender's search for the outcome.
@@ -215,6 +229,8 @@ impl State {
         if read.is_pending() {
             ready!(patience.as_mut().map_or(Poll::Pending, |patience| patience.as_mut().poll(cx)));
             *room = 0;
+            // The sender now returns this attempt's error, whose fate a further attempt could make untrue.
+            self.dialler = None;
         } else if let Some(reply) = self.replies.get(before) {
             *room = room.saturating_sub(HEADER_LEN + reply.body.len());
         }
@@ -230,7 +246,7 @@ impl State {
                 return Poll::Ready(end.as_ref().map(|()| None).map_err(CallError::repeated));
             }
             if self.poll_read(cx).is_pending() {
-                ready!(self.poll_deadline(cx));
+                ready!(self.poll_give_up(cx));
             }
         }
     }
@@ -268,9 +284,13 @@ impl State {
         self.host.iter().for_each(|host| host.note_error(&error));
         let dialler = self.dialler.take().filter(|_| !matches!(error, CallError::Late));
         let Some(dialler) = dialler else { return self.fail(error) };
+        let failed = self.host.take().map(|host| (host, error.repeated()));
+        self.retry(dialler, failed, error);
+    }
+
+    fn retry(&mut self, dialler: Box<Dialler>, failed: Option<(Host, CallError)>, error: CallError) {
         self.writer.close();
         self.reader.close();
-        let failed = self.host.take().map(|host| (host, error.repeated()));
         self.retrying = Some(Retrying { error, next: Box::pin(dialler.open(failed)) });
     }
 
@@ -279,6 +299,7 @@ impl State {
         match ready!(next.as_mut().poll(cx)) {
             Ok(Attempt { stream: LinkStream { send, recv }, host, dialler }) => {
                 (self.writer, self.reader) = (Writer::new(send), Reader::of_replies(recv));
+                self.earlier = dialler.earlier();
                 (self.host, self.dialler, self.retrying) = (Some(host), Some(dialler), None);
                 (self.written, self.stopped) = (0, None);
             }
@@ -292,18 +313,43 @@ impl State {
         Poll::Ready(())
     }
 
-    /// Ready if the deadline has ended the call just now.
-    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let (None, Some((_, timer))) = (&self.end, &mut self.deadline) else { return Poll::Pending };
-        ready!(timer.as_mut().poll(cx));
-        self.fail_attempt(CallError::Late);
+    /// For a half that waits. Ready if the deadline or the host's departure has ended that wait just now.
+    fn poll_give_up(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.poll_deadline(cx).is_pending() {
+            ready!(self.poll_departure(cx));
+        }
         cx.waker().wake_by_ref();
+        Poll::Ready(())
+    }
+
+    /// Once this has been ready, neither half waits again.
+    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some((_, timer)) = &mut self.deadline else { return Poll::Pending };
+        ready!(timer.as_mut().poll(cx));
+        if self.end.is_none() {
+            self.fail_attempt(CallError::Late);
+        } else {
+            // The result stays whole. A task of the handler still has the receiver, and does not read.
+            self.writer.close();
+            self.stopped = Some(Stopped { error: CallError::Late, room: 0, patience: None });
+        }
+        Poll::Ready(())
+    }
+
+    fn poll_departure(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let (Some(host), Some(_)) = (&mut self.host, &self.dialler) else { return Poll::Pending };
+        let error = ready!(host.poll_departure(cx));
+        self.host = None;
+        if let Some(mut dialler) = self.dialler.take() {
+            dialler.note_departure();
+            self.retry(dialler, None, error);
+        }
         Poll::Ready(())
     }
 
     fn fail(&mut self, error: CallError) {
         self.host.iter().for_each(Host::count_failure);
-        self.cancel(error);
+        self.cancel(self.of_all_attempts(error));
     }
 
     fn cancel(&mut self, error: CallError) {
@@ -322,6 +368,9 @@ impl Side for Caller {
     fn poll_item(&self, cx: &Context<'_>) -> Poll<Result<Option<Item>, CallError>> {
         self.state.lock().poll_item(&mut self.wakers.enter(Waiter::Receiver, cx))
     }
+
+    // The caller's items are whole only if it says so with `finish`.
+    fn note_unsendable(&self) {}
 
     fn note_unreadable(&self, error: &TypedError) {
         let mut state = self.state.lock();

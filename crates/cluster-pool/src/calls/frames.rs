@@ -18,7 +18,7 @@ use crate::wire;
 use crate::wire::frame::{FrameBuffer, FrameError};
 
 /// A frame of this length is handed to the transport. A shorter one is copied, so that it can join its neighbours.
-const SHARED_LEN_MIN: usize = 64 * 1024;
+pub(super) const SHARED_LEN_MIN: usize = 4 * 1024;
 
 /// An encoded item that has been read.
 pub(super) struct Item {

@@ -7,18 +7,18 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use cluster_types::envelope::{self, HEADER_LEN};
 use futures_util::stream::Stream;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::CallError;
-use super::frames::{Item, Outgoing};
+use super::frames::{Item, Outgoing, SHARED_LEN_MIN};
 use super::{ITEM_LEN_MAX, StreamingCall};
 use crate::message::Checksum;
 use crate::message::encoding::Encoding;
-use crate::typed::{Decode, TypedError, decode_named, encode_named};
+use crate::typed::{Decode, TypedError, decode_named, encode_into, mark_in};
 use crate::wire;
 
 /// What the two halves of a caller or of a handler share.
@@ -27,6 +27,9 @@ pub(super) trait Side: Send + Sync {
 
     /// Repeats the end, once it has returned one.
     fn poll_item(&self, cx: &Context<'_>) -> Poll<Result<Option<Item>, CallError>>;
+
+    /// A `send` has failed before its item had a frame.
+    fn note_unsendable(&self);
 
     /// The last item cannot be decoded, which ends the items with this error.
     fn note_unreadable(&self, error: &TypedError);
@@ -42,7 +45,8 @@ pub(super) fn halves<C: StreamingCall, S, R: Serialize + DeserializeOwned>(
 ) -> (ItemSender<S>, ItemReceiver<R>) {
     let sender = ItemSender {
         side: Arc::clone(&side),
-        name: C::name(),
+        mark: mark_in(C::name(), C::ENCODING),
+        buffer: Vec::new(),
         encoding: C::ENCODING,
         checksum: Some(None),
         is_finished: false,
@@ -55,12 +59,14 @@ pub(super) fn halves<C: StreamingCall, S, R: Serialize + DeserializeOwned>(
 /// Sends this side's items.
 ///
 /// If the caller drops it without calling [`finish`](Self::finish), the call is cancelled. A handler's items end when it
-/// returns. If it has moved the sender into a task that still has it then, the call goes on, and succeeds only if that
-/// task calls `finish`.
+/// returns. If it has moved the sender into a task, the call succeeds only if that task calls `finish`, before or after
+/// the handler returns. The call also fails if the handler's last `send` has failed.
 pub struct ItemSender<T> {
     side: Arc<dyn Side>,
-    /// The call's name.
-    name: &'static str,
+    /// What each encoded item begins with.
+    mark: [u8; 2],
+    /// Where items are encoded. A long one takes it along.
+    buffer: Vec<u8>,
     encoding: Encoding,
     /// That of the last item that was sent, or `None` if that is in doubt.
     checksum: Option<Option<Checksum>>,
@@ -84,25 +90,41 @@ impl<T: Serialize> ItemSender<T> {
     /// # Cancel safety
     /// Not cancel safe: the item may have been sent, or a part of it, and then every later `send` fails.
     pub async fn send(&mut self, item: &T) -> Result<(), CallError> {
-        let (body, checksum) = encode_named(self.name, self.encoding, item)?;
-        if body.len() > ITEM_LEN_MAX {
-            return Err(CallError::TooLong { len: body.len() });
-        }
-        let mut frame = BytesMut::with_capacity(wire::CHECKSUM_FRAME_LEN + HEADER_LEN + body.len());
-        // It is taken, because nobody knows whether the frame of a cancelled `send` goes out.
-        if Some(checksum) != self.checksum.take() {
-            wire::item_checksum(&mut frame, checksum);
-        }
-        frame.extend_from_slice(&envelope::header(wire::KIND_ITEM, body.len()));
-        frame.extend_from_slice(&body);
-        drop(body);
-        let mut frame = Outgoing::new(frame.freeze());
+        let (frame, checksum) = self.encode(item).inspect_err(|_| self.side.note_unsendable())?;
+        let mut frame = Outgoing::new(frame);
         poll_fn(|cx| self.side.poll_send(cx, &mut frame)).await?;
         self.checksum = Some(checksum);
         Ok(())
     }
 
-    /// Says that all items have been sent. A handler needs this only in a task that outlives it.
+    /// The item's frame, behind that of its checksum if that is new, and the checksum.
+    fn encode(&mut self, item: &T) -> Result<(Bytes, Option<Checksum>), CallError> {
+        const BODY_START: usize = wire::CHECKSUM_FRAME_LEN + HEADER_LEN;
+        let mut bytes = std::mem::take(&mut self.buffer);
+        bytes.resize(BODY_START, 0);
+        bytes.extend_from_slice(&self.mark);
+        let (mut bytes, checksum) = encode_into(bytes, self.encoding, item)?;
+        let len = bytes.len() - BODY_START;
+        if len > ITEM_LEN_MAX {
+            return Err(CallError::TooLong { len });
+        }
+        let mut start = wire::CHECKSUM_FRAME_LEN;
+        bytes[start..BODY_START].copy_from_slice(&envelope::header(wire::KIND_ITEM, len));
+        // It is taken, because nobody knows whether the frame of a cancelled `send` goes out.
+        if Some(checksum) != self.checksum.take() {
+            let mut frame = BytesMut::new();
+            wire::item_checksum(&mut frame, checksum);
+            bytes[..start].copy_from_slice(&frame);
+            start = 0;
+        }
+        if bytes.len() >= SHARED_LEN_MIN {
+            return Ok((Bytes::from(bytes).slice(start..), checksum));
+        }
+        self.buffer = bytes;
+        Ok((Bytes::copy_from_slice(&self.buffer[start..]), checksum))
+    }
+
+    /// Says that all items have been sent. A handler needs this only in another task.
     pub fn finish(mut self) {
         self.is_finished = true;
     }

@@ -107,7 +107,8 @@ impl ConnectionManager {
     /// [fate](CallError::fate) of all attempts.
     ///
     /// `lasts` covers all attempts. The client's own [deadline](crate::ConnectionConfig::deadline) limits only when the
-    /// last of them may begin.
+    /// last of them may begin. The timeout in `options` limits each attempt's wait for a connection, and then for room on
+    /// it. If no host is reached in that time, the call fails.
     ///
     /// # Errors
     /// No stream could be opened. The two halves report how the call has ended.

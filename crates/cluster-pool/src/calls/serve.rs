@@ -1,7 +1,8 @@
 //! The handler's side of a call: it runs the handler, and writes the outcome once no item can follow.
 //!
 //! Only here is it decided that a result is whole. A handler may move its halves into tasks, so its return does not end
-//! them: after a success, the outcome waits for the sender. In every other case both halves fail from then on.
+//! them: after a success, the outcome waits for the sender. In every other case both halves fail from then on. The
+//! handler's `Ok` vouches only for a sender that its own future has dropped. Anywhere else, `finish` must be called.
 //!
 //! The caller's items are stopped only when the call is over, with the code `DONE`. That tells a caller which still
 //! sends that the outcome follows. Until then, the items that a handler does not want are discarded.
@@ -35,6 +36,11 @@ use crate::wire;
 
 const UNFINISHED: &str = "the result may be incomplete: the handler's `ItemSender` was dropped in another task; call \
                           `finish` there after the last item";
+
+tokio::task_local! {
+    /// The [`Served::id`] of the call whose handler is being polled.
+    static POLLED: usize;
+}
 
 /// The handler of the streaming call `C`. Every function or closure with these arguments that returns such a future is
 /// one. If a handler is known only as an `impl Fn`, wrap it in a closure.
@@ -103,7 +109,7 @@ impl Router {
     /// Serves a streaming call from now on. The handler is dropped at the call's deadline, when the caller cancels the
     /// call, and when the link ends.
     ///
-    /// If the first item cannot be decoded and the handler has sent none, the call ends as a
+    /// If the first item cannot be decoded, and the handler returns that error and has sent no item, the call ends as a
     /// [mismatch](CallError::is_mismatch), which promises that nothing was done. So read that item before you act.
     ///
     /// # Errors
@@ -206,11 +212,11 @@ impl Call {
             }
         };
         // The router times the polls, around all of this.
-        let mut outcome = catch_panics(handling, |_held| {}).await.map_err(CallEnd::Panicked)?;
-        if outcome.is_ok() {
-            outcome = self.served.sender_ended().await;
-        }
-        Ok(self.served.state.lock().mismatch.take().map_or(outcome, Err))
+        let handling = POLLED.scope(self.served.id(), handling);
+        Ok(match catch_panics(handling, |_held| {}).await.map_err(CallEnd::Panicked)? {
+            Ok(()) => self.served.sender_ended().await,
+            Err(error) => Err(self.served.outcome_of(error)),
+        })
     }
 }
 
@@ -244,8 +250,8 @@ struct State {
     /// How the caller's items have ended.
     end: Option<Result<(), CallError>>,
     items_read: u64,
-    /// The outcome if the first item was unreadable, until the handler sends one.
-    mismatch: Option<HandlerError>,
+    /// Why the first item was unreadable, until the handler sends one.
+    mismatch: Option<TypedError>,
     has_receiver: bool,
     sender: Sender,
     has_sent: bool,
@@ -263,7 +269,8 @@ struct State {
 enum Sender {
     Held,
     Finished,
-    Dropped,
+    DroppedByHandler,
+    DroppedElsewhere,
     DroppedInPanic,
 }
 
@@ -286,6 +293,18 @@ impl Served {
         Arc::new(Self { name, state: Mutex::new(state), wakers: Wakers::new() })
     }
 
+    /// Differs from that of every other call that exists.
+    fn id(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+
+    /// The handler's error, or a refusal if that only passes on why the first item was unreadable.
+    fn outcome_of(&self, error: HandlerError) -> HandlerError {
+        let mismatch = self.state.lock().mismatch.take();
+        let passed_on = mismatch.filter(|cause| error == HandlerError::from(CallError::Typed(cause.clone())));
+        passed_on.as_ref().map_or(error, refusal)
+    }
+
     /// Meanwhile, this discards the items that nobody will read.
     fn poll_caller_gone(&self, cx: &task::Context<'_>) -> Poll<()> {
         let (mut state, cx) = (self.state.lock(), &mut self.wakers.enter(Waiter::Server, cx));
@@ -297,13 +316,12 @@ impl Served {
 
     /// Waits for the sender of a handler that has just succeeded, and returns whether the result is whole.
     async fn sender_ended(&self) -> Result<(), HandlerError> {
-        let has_moved = self.state.lock().sender == Sender::Held;
         poll_fn(|cx| {
             let (state, _cx) = (self.state.lock(), self.wakers.enter(Waiter::Server, cx));
             Poll::Ready(Err(HandlerError::failed(match state.sender {
                 Sender::Held => return Poll::Pending,
                 Sender::DroppedInPanic => "the task with the handler's `ItemSender` panicked",
-                Sender::Dropped if has_moved => UNFINISHED,
+                Sender::DroppedElsewhere => UNFINISHED,
                 _ if state.is_item_missing => "an item is missing: the handler's last `send` did not complete",
                 _ => return Poll::Ready(Ok(())),
             })))
@@ -368,9 +386,13 @@ impl Side for Served {
         Poll::Ready(next)
     }
 
+    fn note_unsendable(&self) {
+        self.state.lock().is_item_missing = true;
+    }
+
     fn note_unreadable(&self, error: &TypedError) {
         let mut state = self.state.lock();
-        state.mismatch = (state.items_read == 1 && !state.has_sent).then(|| refusal(error));
+        state.mismatch = (state.items_read == 1 && !state.has_sent).then(|| error.clone());
         state.end = Some(Err(error.clone().into()));
         drop(state);
         self.wakers.wake_all();
@@ -380,7 +402,8 @@ impl Side for Served {
         self.state.lock().sender = match is_finished {
             true => Sender::Finished,
             false if std::thread::panicking() => Sender::DroppedInPanic,
-            false => Sender::Dropped,
+            false if POLLED.try_with(|id| *id == self.id()).unwrap_or(false) => Sender::DroppedByHandler,
+            false => Sender::DroppedElsewhere,
         };
         self.wakers.wake_all();
     }

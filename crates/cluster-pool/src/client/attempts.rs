@@ -12,6 +12,7 @@ use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use cluster_failure::Backoff;
 use cluster_types::Instant;
@@ -25,6 +26,7 @@ use super::retry::{MaybeUnsent, Retry};
 use super::table::HostId;
 use super::{Handle, Inner};
 use crate::peer::Fate;
+use crate::sync::deadline::{after, is_due};
 
 /// The list of tried hosts starts again at this length, which bounds the memory of a call that is retried without end.
 const TRIED_MAX: usize = 64;
@@ -73,16 +75,30 @@ impl<'a> Attempts<'a> {
         Self { deadline: self.deadline.into_iter().chain(ends).min(), ..self }
     }
 
-    /// The connection for the first attempt, or for the one after that which has `failed`.
+    /// The connection for the first attempt, or for the one after that which has `failed`. It waits up to `timeout`
+    /// for that, however many dials fail meanwhile.
     pub(crate) async fn connect_after<E: MaybeUnsent>(
         &mut self,
         failed: Option<(ManagedConnection, E)>,
+        timeout: Duration,
     ) -> Result<ManagedConnection, RetryError<E>> {
         let retry_at = failed.map(|(connection, source)| self.handle_failure(connection.host, source)).transpose()?;
         if let Some(retry_at) = retry_at {
             self.wait_for_retry(retry_at).await;
         }
-        self.connect().await
+        let ends = after(tokio::time::Instant::now(), timeout);
+        self.connect(Some(self.deadline.map_or(ends, |deadline| deadline.min(ends)))).await
+    }
+
+    /// Whether an attempt before the present one may have had an effect.
+    pub(crate) const fn earlier(&self) -> Fate {
+        self.earlier
+    }
+
+    /// The attempt has been given up because [its host has departed](Self::until_host_departs), and the next begins now.
+    pub(crate) fn note_departure(&mut self) {
+        self.earlier = Fate::MaybeDelivered;
+        self.handle.inner.account.lock().metrics.retries += 1;
     }
 
     pub(crate) fn count_failure(&self) {
@@ -94,7 +110,7 @@ impl<'a> Attempts<'a> {
         mut operation: impl FnMut(Arc<ManagedConnection>) -> D,
     ) -> Result<T, RetryError<E>> {
         loop {
-            let connection = self.connect().await?;
+            let connection = self.connect(self.deadline).await?;
             match self.attempt(connection, &mut operation).await? {
                 ControlFlow::Break(done) => return Ok(done),
                 ControlFlow::Continue(retry_at) => self.wait_for_retry(retry_at).await,
@@ -112,7 +128,7 @@ impl<'a> Attempts<'a> {
             self.max_retries = 0;
         }
         loop {
-            let connection = self.connect().await?;
+            let connection = self.connect(self.deadline).await?;
             let host = connection.host;
             let retry_at = match operation(connection).await {
                 Ok(done) => return Ok(done),
@@ -122,20 +138,23 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Begins attempts until one has a connection.
-    async fn connect<E>(&mut self) -> Result<ManagedConnection, RetryError<E>> {
+    /// Begins attempts until one has a connection, or the `deadline` has passed.
+    async fn connect<E>(&mut self, deadline: Option<tokio::time::Instant>) -> Result<ManagedConnection, RetryError<E>> {
         let earlier = self.earlier;
         self.handle.check_has_time().map_err(|source| RetryError::NoConnection { attempts: 1, earlier, source })?;
         loop {
             self.count = self.count.saturating_add(1);
             let (attempts, preferred) = (self.count, self.handle.options.preferred.as_ref());
-            let retry_at = match self.handle.inner.connect(preferred, &self.tried, self.need, self.deadline).await {
+            let retry_at = match self.handle.inner.connect(preferred, &self.tried, self.need, deadline).await {
                 Ok(connection) => return Ok(connection),
                 Err(source @ ClientError::Closed) => {
                     return Err(RetryError::NoConnection { attempts, earlier, source });
                 }
-                // If the deadline was the cause, `next_retry` finds no time left.
-                Err(source) => self.next_retry().ok_or(RetryError::NoConnection { attempts, earlier, source })?,
+                // If the deadline was the cause, no time is left.
+                Err(source) => {
+                    let retry_at = self.next_retry().filter(|at| deadline.is_none_or(|deadline| *at < deadline));
+                    retry_at.ok_or(RetryError::NoConnection { attempts, earlier, source })?
+                }
             };
             self.wait_for_retry(retry_at).await;
         }
@@ -209,18 +228,23 @@ impl<'a> Attempts<'a> {
     /// Returns when the attempt is to be given up for one on another host, because the process at its host has exited
     /// or left the followed members. That process may still be serving, so if the attempt cannot be repeated, this
     /// never returns.
-    async fn until_host_departs(&self, connection: &ManagedConnection) {
+    pub(crate) fn until_host_departs(&self, connection: &ManagedConnection) -> impl Future<Output = ()> + Send + use<> {
         let is_following = self.handle.inner.is_following.load(Ordering::Relaxed);
         // A host that had departed before it was chosen was the last resort, so only its exit ends the attempt.
         let member = (is_following && !connection.had_departed).then_some(connection.host);
         let may_depart = || member.is_some() || connection.wants_lifeline();
-        if self.retry == Retry::Always && self.has_retry() && may_depart() {
-            self.handle.inner.driver.departure(connection.link(), member).await;
-            if self.try_spend() {
-                return;
+        let watched = (self.retry == Retry::Always && self.has_retry() && may_depart())
+            .then(|| (Arc::clone(&self.handle.inner), connection.link().clone(), self.deadline));
+        async move {
+            if let Some((client, link, deadline)) = watched {
+                client.driver.departure(&link, member).await;
+                // A streaming call outlasts the client's deadline, but no further attempt may begin then.
+                if !deadline.is_some_and(is_due) && client.account.lock().try_spend(client.driver.now()) {
+                    return;
+                }
             }
+            std::future::pending().await
         }
-        std::future::pending().await
     }
 
     const fn has_retry(&self) -> bool {

@@ -4,11 +4,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_pool::calls::UntypedCall;
 use cluster_pool::{
-    CallError, Channel, Context, Fate, HandlerError, ItemReceiver, ItemSender, OwnedPeer, Peer, PeerConfig, PoolConfig,
-    Router, StreamingCall, stream_fn,
+    CallError, Channel, Context, Fate, HandlerError, ITEM_LEN_MAX, ItemReceiver, ItemSender, OwnedPeer, Peer,
+    PeerConfig, PoolConfig, Router, StreamingCall, stream_fn,
 };
 use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -99,6 +101,90 @@ async fn a_sender_that_outlives_its_handler_gives_all_items_and_succeeds_only_by
         assert_eq!(rows, [0, 1, 2, 3]);
         assert!(matches!(end, Err(CallError::Failed(_))), "{end:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_ends_before_its_handler_must_finish_the_sender_or_hand_it_back() {
+    for end in ["drop", "abort", "finish", "hand back"] {
+        let rig = rig(move |_, _, mut rows| async move {
+            let mut task = JoinSet::new();
+            task.spawn(async move {
+                rows.send(&0).await.unwrap();
+                match end {
+                    "drop" => drop(rows),
+                    "abort" => std::future::pending().await,
+                    "finish" => rows.finish(),
+                    _ => return Some(rows),
+                }
+                None
+            });
+            sleep(S).await;
+            task.abort_all();
+            drop(task.join_next().await);
+            Ok(())
+        });
+        let (_items, mut rows) = open::<Rows>(&rig.peer).await;
+        let (rows, outcome) = read_all(&mut rows).await;
+        assert_eq!(rows, [0]);
+        match end {
+            "finish" | "hand back" => outcome.unwrap(),
+            _ => assert!(outcome.expect_err(end).to_string().contains("call `finish`")),
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+enum Piece {
+    Data(Bytes),
+    #[serde(skip_serializing)]
+    Unencodable,
+}
+
+impl StreamingCall for Piece {
+    const CHANNEL: Channel = Channel(3);
+    type Request = ();
+    type Reply = Self;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_is_not_whole_if_its_last_item_was_too_long_or_unencodable() {
+    let short = || Piece::Data(Bytes::from("short"));
+    let lost: [fn() -> Piece; 2] = [|| Piece::Data(Bytes::from(vec![0; ITEM_LEN_MAX])), || Piece::Unencodable];
+    for (lost, is_replaced) in lost.into_iter().flat_map(|lost| [(lost, false), (lost, true)]) {
+        let call = UntypedCall::served_by::<Piece>(move |_, _, mut pieces| async move {
+            pieces.send(&short()).await?;
+            if pieces.send(&lost()).await.is_err() && is_replaced {
+                pieces.send(&short()).await?;
+            }
+            Ok(())
+        });
+        let (_items, mut pieces) = call.typed::<Piece>();
+        for _ in 0..=u8::from(is_replaced) {
+            assert_eq!(pieces.next().await.unwrap(), Some(short()));
+        }
+        match pieces.next().await {
+            Ok(None) if is_replaced => {}
+            Err(CallError::Failed(words)) if !is_replaced => assert!(words.contains("an item is missing"), "{words}"),
+            other => panic!("{is_replaced}: {other:?}"),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_send_that_nobody_reads_ends_at_the_deadline_after_a_whole_result_too() {
+    let kept = Arc::new(Mutex::new(None));
+    let rig = rig(move |_, items, _| {
+        *kept.lock().unwrap() = Some(items);
+        std::future::ready(Ok(()))
+    });
+    let began = tokio::time::Instant::now();
+    let (mut items, mut rows) = rig.peer.open_call::<Rows>(Some(5 * S), S).await.unwrap();
+    assert_eq!(rows.next().await.unwrap(), None);
+    for _ in 0..2 {
+        let error = upload(&mut items).await;
+        assert!(matches!((&error, began.elapsed().as_secs()), (CallError::Late, 5)), "{error}");
+    }
+    assert_eq!(rows.next().await.unwrap(), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -226,6 +312,27 @@ async fn an_unreadable_first_item_is_a_mismatch_unless_the_handler_has_replied()
         items.send(&(true, "plan".into())).await.unwrap();
         let error = read_all(&mut rows).await.1.unwrap_err();
         assert_eq!((error.fate(), error.is_mismatch()), (fate, !replies_first), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_that_deals_with_an_unreadable_first_item_keeps_its_own_outcome() {
+    let outcomes = [
+        (Ok(()), None),
+        (Err(HandlerError::failed("half way")), Some("the remote handler failed: half way")),
+        (Err(HandlerError::rejected("no plan")), Some("the call was rejected: no plan")),
+    ];
+    for (outcome, words) in outcomes {
+        let rig = rig(move |_, mut items, _| {
+            let outcome = outcome.clone();
+            async move {
+                items.next().await.unwrap_err();
+                outcome
+            }
+        });
+        let (mut items, mut rows) = open::<newer::Rows>(&rig.peer).await;
+        items.send(&(true, "plan".into())).await.unwrap();
+        assert_eq!(read_all(&mut rows).await.1.err().map(|error| error.to_string()).as_deref(), words);
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_pool::calls::traits::{Requester, RequesterExt};
 use cluster_pool::calls::{RETRY_BUFFER_LEN, UntypedCall};
-use cluster_pool::client::ClientHost;
+use cluster_pool::client::{ClientHost, MemberHost};
 use cluster_pool::types::Life;
 use cluster_pool::{
     CallError, CallHalves, Channel, ConnectionConfig, ConnectionManager, Context, Fate, HandlerError, Headers,
@@ -190,6 +190,89 @@ async fn the_error_of_a_retried_call_has_the_fate_of_all_its_attempts() {
     errors[0] = HandlerError::failed("half way");
     let (result, attempts) = after_errors(&errors, false, Retry::Always, &[1]).await;
     assert_eq!((result.unwrap_err().fate(), attempts), (Fate::MaybeDelivered, 4));
+}
+
+/// A reply, a long item and a dropped sender each end the retries.
+#[tokio::test(start_paused = true)]
+async fn the_fate_covers_an_earlier_attempt_although_the_last_could_not_be_retried() {
+    for second_len in [Some(0), Some(RETRY_BUFFER_LEN), None] {
+        let attempts = Arc::new(AtomicUsize::new(0));
+        let router = Router::builder().on_call::<Upload>(move |_, mut items, mut replies| {
+            let is_first = attempts.fetch_add(1, Ordering::Relaxed) == 0;
+            async move {
+                items.next().await?;
+                if is_first {
+                    return Err(HandlerError::failed("half way"));
+                }
+                if matches!(items.next().await, Ok(Some(item)) if item.is_empty()) {
+                    replies.send(&String::new()).await?;
+                }
+                Err(HandlerError::rejected("not now"))
+            }
+        });
+        let mut cluster = lan();
+        let servers = [cluster.node("a", router.build().unwrap(), PoolConfig::new())];
+        let client = client_of(&mut cluster, &servers).await;
+        let (mut items, mut replies) = client.open_call::<Upload>(None, Retry::Always, S).await.unwrap();
+        items.send(&Bytes::from("first")).await.unwrap();
+        timeout(5 * S, replies.next()).await.expect_err("the second attempt waits for an item");
+        let error = if let Some(len) = second_len {
+            upload((items, replies), &[len]).await.unwrap_err()
+        } else {
+            drop(items);
+            replies.next().await.unwrap_err()
+        };
+        assert!(error.to_string().contains("not now"), "{error}");
+        assert_eq!((error.fate(), client.metrics().retries), (Fate::MaybeDelivered, 1), "{second_len:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_waits_for_a_connection_no_longer_than_its_timeout() {
+    let mut cluster = lan();
+    let servers = ["a", "b"].map(|name| cluster.node(name, Router::new(), PoolConfig::new()));
+    let client = client_of(&mut cluster, &servers).await;
+    let _killed = servers.map(|server| server.kill(&cluster));
+    for lasts in [None, Some(30 * S)] {
+        let began = Instant::now();
+        let error = client.open_call::<Upload>(lasts, Retry::Always, S).await.unwrap_err();
+        assert!(began.elapsed() <= S, "{:?}", began.elapsed());
+        assert!(error.is_unreachable() && error.fate() == Fate::NotSent, "{error}");
+    }
+}
+
+/// The first server stays alive, and answers after ten seconds.
+#[tokio::test(start_paused = true)]
+async fn only_a_repeatable_call_without_a_reply_leaves_a_member_that_has_departed() {
+    let cases = [(Retry::Always, false, "b"), (Retry::Always, true, "a"), (Retry::WhenUnsent, false, "a")];
+    for (retry, replies_first, answered_by) in cases {
+        let mut cluster = lan();
+        let servers = [("a", 10 * S), ("b", Duration::ZERO)].map(|(name, delay)| {
+            let router = Router::builder().on_call::<Upload>(move |_, items, mut replies| async move {
+                let lens = lengths(items).await?;
+                if replies_first {
+                    replies.send(&lens).await?;
+                }
+                sleep(delay).await;
+                Ok(replies.send(&format!("{name} {lens}")).await?)
+            });
+            cluster.node(name, router.build().unwrap(), PoolConfig::new())
+        });
+        let [a, b] = [(&servers[0], 1), (&servers[1], 2)]
+            .map(|(server, host)| MemberHost::new(server.name().clone(), Life::new(1_000, host), server.addr));
+        let (client, (lists, mut listed)) = (client_of(&mut cluster, &servers).await, tokio::sync::mpsc::channel(1));
+        client.follow_hosts(|_| futures_util::stream::poll_fn(move |cx| listed.poll_recv(cx))).unwrap();
+        lists.send(vec![a]).await.unwrap();
+        sleep(S).await;
+        let call = client.open_call::<Upload>(None, retry, S).await.unwrap();
+        let depart = async {
+            sleep(S).await;
+            lists.send(vec![b]).await.unwrap();
+        };
+        let (replies, ()) = tokio::join!(upload(call, &[1, 2]), depart);
+        assert_eq!(replies.unwrap().pop().unwrap(), format!("{answered_by} [1, 2]"));
+        assert_eq!(client.metrics().retries, u64::from(answered_by == "b"));
+    }
 }
 
 /// The first server reads nothing, and is lost or refuses. The receiver waits in another task all the while.
