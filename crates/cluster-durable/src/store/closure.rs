@@ -27,12 +27,14 @@ pub(crate) enum Closure {
     MovedOut = 3,
     MovingIn = 4,
     MoveUndone = 5,
+    Exporting = 6,
 }
 
 impl Closure {
     /// `None` if the group can be served.
     pub(crate) fn of(group: Group) -> Option<Self> {
-        let known = [Self::Importing, Self::MovingOut, Self::MovedOut, Self::MovingIn, Self::MoveUndone];
+        let known =
+            [Self::Importing, Self::MovingOut, Self::MovedOut, Self::MovingIn, Self::MoveUndone, Self::Exporting];
         let reason = known.into_iter().find(|reason| *reason as u64 == group.origin);
         (group.shards == 0).then(|| reason.unwrap_or(Self::Unknown))
     }
@@ -47,6 +49,7 @@ impl fmt::Display for Closure {
             Self::MovedOut => "it has moved to another store: use that store's URL",
             Self::MovingIn => "it is being moved to this store: if `cluster-durable move` has ended, run it again",
             Self::MoveUndone => "its move to this store was undone: use the former store's URL",
+            Self::Exporting => "it is being exported: if `cluster-durable export` has ended, run it again or `reopen`",
         })
     }
 }

@@ -228,9 +228,15 @@ impl<'a> Change<'a> {
         self.fence_as(group, Role::Source(by, SourcePhase::Fenced), Closure::MovingOut).await
     }
 
-    /// As [`fence`](Self::fence), with a reason that every release knows, and that stops no backup of the other groups.
+    /// As [`fence`](Self::fence).
     pub(super) async fn fence_for_export(&self, group: &GroupRow) -> io::Result<()> {
-        self.fence_as(group, Role::Exporting, Closure::MovedOut).await
+        self.fence_as(group, Role::Exporting, Closure::Exporting).await
+    }
+
+    /// Records that the file is whole, with a reason that every release knows, and that stops no backup of other groups.
+    pub(super) async fn finish_export(&self, group: &GroupRow) -> io::Result<()> {
+        self.advance_export(group, Role::Exported).await?;
+        self.close(&group.name, Closure::MovedOut).await
     }
 
     async fn fence_as(&self, GroupRow { id, name, .. }: &GroupRow, role: Role, reason: Closure) -> io::Result<()> {

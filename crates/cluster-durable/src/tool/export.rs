@@ -53,7 +53,7 @@ pub(super) async fn run(url: &str, source: &Source, path: &Path, closes: bool) -
     writer.end_group()?;
     output.finish()?;
     if closes {
-        archive.change(async |change| change.advance_export(group, Role::Exported).await).await?;
+        archive.change(async |change| change.finish_export(group).await).await?;
     }
     say(&format!("exported {}: {}", group.name, before.0.counts));
     for other in groups.with(Role::Open).iter().filter(|other| other.id != group.id) {

@@ -56,6 +56,9 @@ pub(super) async fn run(url: &str, is_for_another_service: bool, recreated: &[St
     if !names.is_empty() {
         say(&format!("the groups {names:?} stay as they are, and their services need no `init`"));
     }
+    if !recreated.is_empty() {
+        say(&format!("the groups {recreated:?} will be created again, empty"));
+    }
     say(AWAITS_SERVICE);
     Ok(())
 }

@@ -74,7 +74,9 @@ async fn an_export_that_closes_is_repeated_or_taken_back_and_its_rows_stay_until
         Paused::after(1, &url, &close).await.unwrap().kill().await;
         assert!(contents(&url, "g").await.is_none());
         fail(&url, &["remove", "g", "--yes"], "may be the only copy").await;
-        assert!(succeed(&url, &["groups"]).await.contains("g: the source of an unfinished `export --close`, 2500"));
+        let listed = succeed(&url, &["groups"]).await;
+        assert!(listed.contains("g: the source of an unfinished `export --close`, 2500"), "{listed}");
+        assert!(listed.contains("g: closed, because it is being exported"), "{listed}");
         succeed(&url, &["reopen", "g"]).await;
         assert!(contents(&url, "g").await == meant);
 
