@@ -53,7 +53,7 @@ pub enum CallError {
     #[error("the call was interrupted: {0}")]
     CutShort(String),
     /// The call's deadline has passed.
-    #[error("its deadline has passed")]
+    #[error("the call's deadline has passed")]
     Late,
     /// An item could not be encoded, or what was received could not be decoded.
     #[error(transparent)]

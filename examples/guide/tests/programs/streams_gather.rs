@@ -57,7 +57,7 @@ async fn gather(
     let cluster = Cluster::of(&from).ok_or(HandlerError::rejected("this node is stopping"))?;
     let mut scans = Vec::new();
     for member in cluster.live_members() {
-        // This call inherits the client's deadline.
+        // This call inherits the client's deadline, but not its headers.
         let (mut ask, lines) = cluster.open_call::<Scan>(&member.node, None, CONNECT).await?;
         ask.send(&word).await?;
         ask.finish();
