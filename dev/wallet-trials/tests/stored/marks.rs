@@ -31,6 +31,19 @@ async fn the_source_of_a_move_of_0_10_0_names_its_target() {
 }
 
 #[tokio::test]
+async fn the_groups_of_an_unfinished_export_of_0_10_0_are_not_removed() {
+    let Some(tool) = Tool::find() else { return };
+    let stores = Stores::of("0.10.0");
+    let url = stores.load("exporting.db").await;
+    assert_closed(&url, "it is being exported").await;
+    for group in ["accounts", "payouts"] {
+        tool.fail(&url, &["remove", group, "--yes"], "may be the only copy").await;
+        tool.succeed(&url, &["reopen", group]).await;
+    }
+    assert_whole(&url).await;
+}
+
+#[tokio::test]
 async fn the_groups_that_an_export_of_0_10_0_has_closed_stay_so_until_they_are_reopened() {
     let Some(tool) = Tool::find() else { return };
     let stores = Stores::of("0.10.0");
