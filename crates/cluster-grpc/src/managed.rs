@@ -292,7 +292,7 @@ impl Call {
 
     async fn exchange(&self, stream: LinkStream, body: Body, late: LateOutcome) -> Attempt {
         let began = Instant::now();
-        match call(self.client.spawner(), stream, body, self.ends).await {
+        match call(&**self.client.spawner(), stream, body, self.ends).await {
             Ok(response) => {
                 let (response, outcome) = Judged::wrap(response, late);
                 let repeat = if Judged::forbids_retry(&response) { Repeat::Never } else { Repeat::IfIdempotent };

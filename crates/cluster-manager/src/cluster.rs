@@ -54,6 +54,8 @@ pub use leaders::LeaderWatch;
 pub use live::{Change, Watch};
 pub use members::MemberInfo;
 pub use observer::{Observer, follow_members};
+#[doc(hidden)]
+pub use quorum::Ask;
 pub use quorum::{NoQuorum, OtherOutcomes, QuorumCaller, QuorumReplies};
 pub use seats::PLACE_KEY;
 pub use service::MemberService;

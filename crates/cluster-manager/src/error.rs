@@ -241,6 +241,17 @@ pub enum MessageError {
         /// The replica.
         node: NodeId,
     },
+    /// A store of `cluster-replicas` did not confirm that it has the request's layout and disk. The request may have been
+    /// handled.
+    #[error("{node} did not confirm the request: {reason}")]
+    Unconfirmed {
+        /// The store.
+        node: NodeId,
+        /// Why.
+        reason: &'static str,
+        /// Whether the store has a newer layout.
+        is_outdated: bool,
+    },
     /// A streaming call failed after it was opened.
     #[error(transparent)]
     Call(Box<CallError>),
@@ -265,7 +276,7 @@ impl From<MessageError> for CallError {
             MessageError::Rejected(rejected) => Self::NotQueued(rejected),
             MessageError::Typed(source) | MessageError::Unreadable { source, .. } => Self::Typed(source),
             MessageError::NotAMember { .. } => Self::Unreachable(error.to_string()),
-            MessageError::Abandoned { .. } => Self::CutShort(error.to_string()),
+            MessageError::Abandoned { .. } | MessageError::Unconfirmed { .. } => Self::CutShort(error.to_string()),
             MessageError::InvalidName(_) | MessageError::Myself | MessageError::ShuttingDown => {
                 Self::Refused(error.to_string())
             }
@@ -280,7 +291,7 @@ impl MessageError {
         match self {
             Self::Peer(error) => error.fate(),
             Self::Call(error) => error.fate(),
-            Self::Unreadable { .. } | Self::Abandoned { .. } => Fate::MaybeDelivered,
+            Self::Unreadable { .. } | Self::Abandoned { .. } | Self::Unconfirmed { .. } => Fate::MaybeDelivered,
             Self::NotAMember { .. }
             | Self::InvalidName(_)
             | Self::Myself
@@ -356,7 +367,7 @@ impl Blamed for MessageError {
             Self::Typed(e) | Self::Unreadable { source: e, .. } => e.blame(),
             Self::Peer(e) => e.blame(),
             Self::Call(e) => e.blame(),
-            Self::Abandoned { .. } => Blame::EnvironmentFailed,
+            Self::Abandoned { .. } | Self::Unconfirmed { .. } => Blame::EnvironmentFailed,
         }
     }
 }

@@ -120,6 +120,14 @@ impl ProblemKind {
     pub const SHARDS_CRASH_LOOP: Self = Self("shards_crash_loop");
     /// Members disagree on the number of shards.
     pub const SHARD_COUNT_MISMATCH: Self = Self("shard_count_mismatch");
+    /// No layout of replicated data is known.
+    pub const LAYOUT_MISSING: Self = Self("layout_missing");
+    /// A change of the layout, or the deletion after it, cannot go on.
+    pub const LAYOUT_STALLED: Self = Self("layout_stalled");
+    /// Stores have layouts that were created separately.
+    pub const LAYOUT_CONFLICT: Self = Self("layout_conflict");
+    /// A store has another disk than the layout names.
+    pub const STORE_EMPTY: Self = Self("store_empty");
     /// A CPU quota throttles the process.
     pub const CPU_THROTTLED: Self = Self("cpu_throttled");
     /// The system limits a socket's buffer, and that has cost packets.

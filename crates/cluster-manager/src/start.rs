@@ -14,7 +14,7 @@ use cluster_gossip::keys::KeyBatch;
 use cluster_gossip::{MemberTable, SharedNodeRegistry};
 use cluster_pool::identity::{CredentialsSource, Renewal};
 use cluster_pool::{ConnectionPool, Credentials, QuicTransport, Role, Router, Spawner, StreamServer, Transport as _};
-use cluster_types::{Claim, ClusterName, Event, Subscription};
+use cluster_types::{Claim, ClusterName, Event, Seed, Subscription};
 use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -29,6 +29,7 @@ use crate::joining::first_join::FirstJoin;
 use crate::joining::join::Seed as JoinSeed;
 use crate::machine::clock::Clock;
 use crate::machine::host::Host;
+use crate::machine::storage::Storage;
 use crate::services::keys::{KeySpace, Keys};
 use crate::services::leading::Leading;
 use crate::services::peers::Peers;
@@ -68,6 +69,9 @@ pub(crate) struct Handles {
     pub(crate) standing: Arc<OwnStanding>,
     pub(crate) leading: Arc<Leading>,
     pub(crate) clock: Clock,
+    pub(crate) storage: Arc<dyn Storage>,
+    /// For the random choices of the layers above.
+    pub(crate) seed: Seed,
     /// The settings that the node was started with.
     pub(crate) config: ClusterConfig,
 }
@@ -268,7 +272,7 @@ pub(crate) fn assemble(
     let searches = Searches::start(base.search_context(&pool, &commands), options.discoveries, watched);
     let (certificate, renewal) = base.certificate(credentials, options.revoked, options.source, users);
 
-    let Assembly { host: Host { spawner, .. }, config, span, own, cluster, clock, registry, .. } = base;
+    let Assembly { host: Host { spawner, storage, seed, .. }, config, span, own, cluster, clock, registry, .. } = base;
     let (release, released) = oneshot::channel();
     let node = Node {
         span,
@@ -297,6 +301,8 @@ pub(crate) fn assemble(
         standing,
         leading,
         clock,
+        storage,
+        seed: Seed::new(seed).derive("layers", 0),
         config,
     };
     Ok((node, Parts { held, events, name_lost, release }))

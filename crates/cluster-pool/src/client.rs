@@ -67,10 +67,12 @@ pub use retry::{MaybeUnsent, Retry};
 pub use retry_budget::RetryBudget;
 pub use table::MemberHost;
 
-use crate::message::Channel;
+use crate::message::{Channel, Request};
+use crate::peer::{PeerError, Reply};
 use crate::pool::renewal::Renewal;
 use crate::pool::{ConnectionPool, NoStreams, PoolStats, Serving};
 use crate::resolver::{Resolver, SystemResolver};
+use crate::sync::deadline::after;
 use crate::wire::hello::Hello;
 pub(crate) use attempts::Attempts;
 use driver::{Driver, sleep_until_some};
@@ -311,6 +313,27 @@ impl ConnectionManager {
         self.0.inner.connect(self.0.options.preferred.as_ref(), &tried, Need::Observation, self.0.deadline()).await
     }
 
+    /// Sends a request to this node and to no other, even if the node is avoided. It is not retried.
+    ///
+    /// # Errors
+    /// No host of the client leads to the node, or the request fails.
+    #[doc(hidden)]
+    pub async fn call_node(&self, node: &NodeId, mut request: Request) -> Result<Reply, PeerError> {
+        let timeout = request.timeout;
+        let deadline = after(Instant::now(), timeout);
+        let connection = self.0.inner.connect(Some(node), &[], Need::Node, Some(deadline)).await.map_err(|error| {
+            let last = match error {
+                ClientError::AllFailed { failures } if failures.is_empty() => {
+                    "it is not among the client's hosts".into()
+                }
+                other => other.to_string(),
+            };
+            PeerError::NotConnected { node: node.clone(), timeout, last }
+        })?;
+        request.timeout = deadline.saturating_duration_since(Instant::now());
+        connection.call(request).await
+    }
+
     /// Waits until no dial is running.
     #[doc(hidden)]
     pub async fn dials_ended(&self) {
@@ -427,8 +450,8 @@ impl ConnectionManager {
     /// Runs the client's tasks.
     #[doc(hidden)]
     #[must_use]
-    pub fn spawner(&self) -> &dyn Spawner {
-        &*self.0.inner.driver.spawner
+    pub fn spawner(&self) -> &Arc<dyn Spawner> {
+        &self.0.inner.driver.spawner
     }
 
     /// Statistics of the connections.

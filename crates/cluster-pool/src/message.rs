@@ -40,7 +40,7 @@ pub use trace_context::{TraceParent, TraceParentError};
 /// Selects the receiver's handler for a message: a number that both sides agree on, 16 bits on the wire.
 ///
 /// The numbers up to 65533 are the application's. The cluster's own services, such as those for observers, use 65534,
-/// and `cluster-grpc` uses 65535.
+/// and `cluster-grpc` and `cluster-replicas` share 65535.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[doc(alias = "method", alias = "route")]
 pub struct Channel(pub u16);

@@ -354,7 +354,8 @@ where
 }
 
 /// The untyped handler for a typed request.
-fn answerer<R, F, D>(handle: F) -> Arc<dyn RequestHandler>
+#[doc(hidden)]
+pub fn answerer<R, F, D>(handle: F) -> Arc<dyn RequestHandler>
 where
     R: TypedRequest,
     F: Fn(Context, R) -> D + Send + Sync + 'static,

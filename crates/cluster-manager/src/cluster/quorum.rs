@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use cluster_pool::{Reply, Request, Spawner, TypedRequest, in_words};
+use cluster_pool::{ConnectionManager, Reply, Request, Spawner, TypedRequest, in_words};
 use cluster_types::NodeId;
 use cluster_types::sync::Mutex;
 use futures_util::future::BoxFuture;
@@ -68,6 +68,24 @@ pub struct QuorumCaller {
 enum Route {
     Node(WeakCluster),
     Messenger(Arc<dyn Messenger>),
+    Client(ConnectionManager),
+}
+
+/// One request of a call that needs two quorums.
+#[doc(hidden)]
+pub struct Ask<T> {
+    /// The replica. Several requests may go to one.
+    pub node: NodeId,
+    /// The quorums to which a good reply counts.
+    pub counts_in: [bool; 2],
+    /// Sends the request when it is first polled.
+    pub outcome: BoxFuture<'static, Result<T, MessageError>>,
+}
+
+impl<T> fmt::Debug for Ask<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ask").field("node", &self.node).field("counts_in", &self.counts_in).finish_non_exhaustive()
+    }
 }
 
 /// The result of a quorum call that has succeeded.
@@ -92,6 +110,16 @@ pub struct NoQuorum<T> {
     /// The outcomes of all other requests.
     pub others: OtherOutcomes<T>,
     reason: String,
+    is_outdated: bool,
+}
+
+impl<T> NoQuorum<T> {
+    /// Whether the call has ended because a replica has a newer layout.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
 }
 
 impl<T> fmt::Debug for NoQuorum<T> {
@@ -128,7 +156,9 @@ impl<T> Stream for OtherOutcomes<T> {
                 self.unreported.pop().map(|node| (node.clone(), Err(MessageError::Abandoned { node }))),
             );
         };
-        self.unreported.retain(|other| *other != node);
+        if let Some(position) = self.unreported.iter().position(|other| *other == node) {
+            self.unreported.remove(position);
+        }
         Poll::Ready(Some((node, outcome)))
     }
 }
@@ -150,6 +180,35 @@ impl QuorumCaller {
     #[must_use]
     pub fn new(messenger: Arc<dyn Messenger>, spawner: Arc<dyn Spawner>) -> Self {
         Self { route: Route::Messenger(messenger), spawner, stragglers: Arc::default() }
+    }
+
+    /// Calls through a client. A request goes to the node that it names, or fails.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_client(client: &ConnectionManager) -> Self {
+        Self { route: Route::Client(client.clone()), spawner: Arc::clone(client.spawner()), stragglers: Arc::default() }
+    }
+
+    /// Sends one request by this caller's route.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn call_one(&self, node: &NodeId, request: Request) -> BoxFuture<'static, Result<Reply, MessageError>> {
+        self.route.call(node, request)
+    }
+
+    /// Runs requests of `len` bytes each until both quorums have what they need. A replica that has a newer layout ends
+    /// the call at once.
+    ///
+    /// # Errors
+    /// As for [`ask`](Self::ask).
+    #[doc(hidden)]
+    pub fn gather<T: Send + 'static>(
+        &self,
+        asks: Vec<Ask<T>>,
+        needed: [usize; 2],
+        len: usize,
+    ) -> impl Future<Output = Result<QuorumReplies<T>, NoQuorum<T>>> {
+        self.collect(Call::of(asks, needed), len, |_| true)
     }
 
     /// Asks all `replicas` at once, and returns with the first `needed` replies. This node may be among them, and a name
@@ -220,14 +279,14 @@ impl QuorumCaller {
         is_good: impl Fn(&T) -> bool,
     ) -> Result<QuorumReplies<T>, NoQuorum<T>> {
         std::future::poll_fn(|cx| call.poll(cx, &is_good)).await;
-        let Call { needed, running, good: replies, others } = call;
-        let reason = (replies.len() < needed).then(|| reasons(&others));
+        let Call { needed, missing, running, good: replies, others, is_outdated } = call;
+        let reason = (missing != [0, 0]).then(|| reasons(&others));
         let unreported =
-            Vec::from_iter(others.iter().map(|(node, _)| node).chain(running.iter().map(|(node, _)| node)).cloned());
+            Vec::from_iter(others.iter().map(|(node, _)| node).chain(running.iter().map(|ask| &ask.node)).cloned());
         // It has room for every outcome, and its reader may have gone away.
         let (report, ended) = mpsc::channel(unreported.len().max(1));
         others.into_iter().for_each(|outcome| drop(report.try_send(outcome)));
-        for (node, request) in running {
+        for Ask { node, outcome: request, .. } in running {
             let Some(room) = self.stragglers.admit(&node, len + STRAGGLER_OVERHEAD) else {
                 drop(report.try_send((node.clone(), Err(MessageError::Abandoned { node }))));
                 continue;
@@ -242,7 +301,10 @@ impl QuorumCaller {
         let others = OtherOutcomes { ended, unreported };
         match reason {
             None => Ok(QuorumReplies { replies, others }),
-            Some(reason) => Err(NoQuorum { needed, replies, others, reason }),
+            Some(reason) => {
+                let needed = needed[usize::from(missing[0] == 0)];
+                Err(NoQuorum { needed, replies, others, reason, is_outdated })
+            }
         }
     }
 }
@@ -270,16 +332,23 @@ impl Route {
                 let (messenger, node) = (Arc::clone(messenger), node.clone());
                 Box::pin(async move { messenger.call(&node, request).await })
             }
+            Self::Client(client) => {
+                let (client, node) = (client.clone(), node.clone());
+                Box::pin(async move { Ok(client.call_node(&node, request).await?) })
+            }
         }
     }
 }
 
 /// A call whose caller waits.
 struct Call<T> {
-    needed: usize,
-    running: Vec<(NodeId, BoxFuture<'static, Result<T, MessageError>>)>,
+    needed: [usize; 2],
+    /// The good replies that each quorum still lacks.
+    missing: [usize; 2],
+    running: Vec<Ask<T>>,
     good: Vec<(NodeId, T)>,
     others: Vec<Outcome<T>>,
+    is_outdated: bool,
 }
 
 impl<T> Call<T> {
@@ -295,25 +364,36 @@ impl<T> Call<T> {
                 1 => "there is only 1 replica to ask".to_owned(),
                 count => format!("there are only {count} replicas to ask"),
             };
-            return Err(NoQuorum { needed, replies: Vec::new(), others, reason });
+            return Err(NoQuorum { needed, replies: Vec::new(), others, reason, is_outdated: false });
         }
-        let running = replicas.into_iter().map(|node| (node.clone(), begin(node))).collect();
-        Ok(Self { needed, running, good: Vec::new(), others: Vec::new() })
+        let ask = |node: &NodeId| Ask { node: node.clone(), counts_in: [true, false], outcome: begin(node) };
+        Ok(Self::of(replicas.into_iter().map(ask).collect(), [needed, 0]))
+    }
+
+    const fn of(running: Vec<Ask<T>>, needed: [usize; 2]) -> Self {
+        Self { needed, missing: needed, running, good: Vec::new(), others: Vec::new(), is_outdated: false }
     }
 
     /// Ready once there is a quorum, or can be none. It polls every request, so each begins in the caller's task. It then
     /// has its place among the requests with its order key, and inherits the deadline of the caller's own request.
     fn poll(&mut self, cx: &mut Context<'_>, is_good: impl Fn(&T) -> bool) -> Poll<()> {
-        self.running.retain_mut(|(node, request)| {
-            let Poll::Ready(outcome) = request.poll_unpin(cx) else { return true };
+        self.running.retain_mut(|ask| {
+            let Poll::Ready(outcome) = ask.outcome.poll_unpin(cx) else { return true };
             match outcome {
-                Ok(reply) if self.good.len() < self.needed && is_good(&reply) => self.good.push((node.clone(), reply)),
-                other => self.others.push((node.clone(), other)),
+                Ok(reply) if self.missing != [0, 0] && is_good(&reply) => {
+                    self.missing = [0, 1].map(|n| self.missing[n].saturating_sub(ask.counts_in[n].into()));
+                    self.good.push((ask.node.clone(), reply));
+                }
+                other => {
+                    self.is_outdated |= matches!(other, Err(MessageError::Unconfirmed { is_outdated: true, .. }));
+                    self.others.push((ask.node.clone(), other));
+                }
             }
             false
         });
-        let missing = self.needed - self.good.len();
-        if missing == 0 || self.running.len() < missing { Poll::Ready(()) } else { Poll::Pending }
+        let is_out_of_reach = |n: usize| self.running.iter().filter(|ask| ask.counts_in[n]).count() < self.missing[n];
+        let has_ended = self.missing == [0, 0] || self.is_outdated || is_out_of_reach(0) || is_out_of_reach(1);
+        if has_ended { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 

@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cluster_pool::Spawner;
-use cluster_types::{ClusterName, Life, Metadata, MetadataError, NodeId};
+use cluster_types::{ClusterName, Life, Metadata, MetadataError, NodeId, Seed};
 use tokio::sync::oneshot;
 
 use super::Cluster;
 use crate::config::ClusterConfig;
 use crate::driver::Command;
 use crate::driver::metadata_change::MetadataChange;
+use crate::machine::storage::Storage;
 use crate::services::keys::Keys;
 
 /// # This node
@@ -59,6 +60,27 @@ impl Cluster {
     #[must_use]
     pub fn spawner(&self) -> Arc<dyn Spawner> {
         self.0.pool.spawner()
+    }
+
+    /// The storage of this node's [`Host`](crate::Host).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn storage(&self) -> Arc<dyn Storage> {
+        Arc::clone(&self.0.storage)
+    }
+
+    /// Randomness that a simulation can repeat. It differs between processes even if their hosts have the same seed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn seed(&self) -> Seed {
+        self.0.seed.derive(self.node().as_str(), self.life().get())
+    }
+
+    /// The member keys of the fabric itself, which `docs/dev/wire.md` lists.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn announcements(&self) -> &Keys {
+        self.0.leading.directory.keys()
     }
 }
 

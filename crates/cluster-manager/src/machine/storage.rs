@@ -64,7 +64,7 @@ use files::SystemFiles;
 #[cfg_attr(feature = "mock", mockall::automock)]
 #[async_trait]
 pub trait Storage: Send + Sync + fmt::Debug {
-    /// Reads a whole file. Called once, before a node starts.
+    /// Reads a whole file. Called once before a node starts, and by a store of `cluster-replicas` before each write.
     ///
     /// # Errors
     /// The error of the system; [`io::ErrorKind::NotFound`] if the file does not exist.

@@ -12,6 +12,9 @@ use serde_json::Value;
 
 use super::metrics::{Definition, Kind};
 
+/// The announcement of every store of `cluster-replicas`.
+pub const STORE_KEY: &str = "replicas";
+
 /// What one layer does for one group of shards on this node.
 #[async_trait]
 pub trait Layer: Send + Sync {

@@ -100,22 +100,45 @@ impl Placement {
     /// zones as long as there are zones without an owner.
     #[must_use]
     pub fn owners(&self, key: impl AsRef<[u8]>, count: usize) -> Vec<&NodeId> {
-        let key = hash(key.as_ref());
-        let drawn = |place: &Place| {
-            let draws = Seed::new(place.draws.get() ^ key);
-            (0..place.weight.into()).map(|n| draws.draw(n)).max()
+        let positions = self.owners_of_hash(Self::hash(key.as_ref()), count);
+        positions.into_iter().map(|position| &self.0[position].node).collect()
+    }
+
+    /// All that decides the owners of a key: its 64-bit FNV-1a hash. The draws mix the result.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hash(key: &[u8]) -> u64 {
+        key.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    }
+
+    /// As [`owners`](Self::owners), but as positions among the members that have a weight, in the order given.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn owners_of_hash(&self, hash: u64, count: usize) -> Vec<usize> {
+        let drawn = |position: usize| {
+            let place = &self.0[position];
+            let draws = Seed::new(place.draws.get() ^ hash);
+            (0..place.weight.into()).map(|n| draws.draw(n)).fold(0, u64::max)
         };
+        self.owners_by_draw(drawn, count)
+    }
+
+    /// The positions of the owners of a key for which the member at each position has drawn this number.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn owners_by_draw(&self, drawn: impl Fn(usize) -> u64, count: usize) -> Vec<usize> {
+        let mut ranking: Vec<(u64, usize)> = (0..self.0.len()).map(|position| (drawn(position), position)).collect();
         // Equal draws are practically impossible, but their order must be the same everywhere.
-        let mut places: Vec<(Option<u64>, &Place)> = self.0.iter().map(|place| (drawn(place), place)).collect();
-        places.sort_by(|(a, one), (b, other)| b.cmp(a).then_with(|| one.node.cmp(&other.node)));
-        let mut owners = Vec::with_capacity(count.min(places.len()));
-        while owners.len() < count && !places.is_empty() {
+        ranking.sort_by(|(a, one), (b, other)| b.cmp(a).then_with(|| self.0[*one].node.cmp(&self.0[*other].node)));
+        let mut owners = Vec::with_capacity(count.min(ranking.len()));
+        while owners.len() < count && !ranking.is_empty() {
             let mut zones = BTreeSet::new();
-            places.retain(|(_, place)| {
+            ranking.retain(|(_, position)| {
+                let zone = &*self.0[*position].zone;
                 // A member without a zone counts as a zone of its own.
-                let is_next = owners.len() < count && (place.zone.is_empty() || zones.insert(&*place.zone));
+                let is_next = owners.len() < count && (zone.is_empty() || zones.insert(zone));
                 if is_next {
-                    owners.push(&place.node);
+                    owners.push(*position);
                 }
                 !is_next
             });
@@ -134,11 +157,6 @@ impl Placement {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
-}
-
-/// 64-bit FNV-1a; the draws mix the result.
-fn hash(key: &[u8]) -> u64 {
-    key.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]

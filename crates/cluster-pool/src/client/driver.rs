@@ -157,7 +157,7 @@ impl Driver {
             match choice {
                 Choice::Use(chosen) => {
                     if let Some(lease) = pool.lease(&chosen.node) {
-                        let is_full = !matches!(need, Need::Requests(_)) && lease.is_at_stream_limit();
+                        let is_full = !matches!(need, Need::Requests(_) | Need::Node) && lease.is_at_stream_limit();
                         if is_full && search.as_mut().is_some_and(|search| search.note_full(chosen.host)) {
                             drop(used(chosen.host));
                             continue;

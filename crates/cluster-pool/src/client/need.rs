@@ -7,6 +7,8 @@ use crate::message::Channel;
 pub(crate) enum Need {
     /// It makes only requests on this channel. A link always has room for them.
     Requests(Channel),
+    /// It is a request that only the preferred node may get, even while that node is avoided.
+    Node,
     /// It is a streaming call on this channel, and so prefers a link that has a stream free.
     Call(Channel),
     /// It may open a stream to a handler, as each gRPC call does, and so prefers a link that has one free.
@@ -19,7 +21,7 @@ impl Need {
     pub(crate) const fn channel(self) -> Option<Channel> {
         match self {
             Self::Requests(channel) | Self::Call(channel) => Some(channel),
-            Self::Stream | Self::Observation => None,
+            Self::Node | Self::Stream | Self::Observation => None,
         }
     }
 }

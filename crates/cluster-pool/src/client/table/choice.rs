@@ -1,7 +1,8 @@
 //! Chooses the host for a call: the usable hosts are ranked, and the policy chooses among the best.
 //!
 //! No rank excludes a host. So when all are avoided, all share the load. Only a process that the followed lists have
-//! not admitted is never chosen, except by an observer, which needs it for the next list.
+//! not admitted is never chosen, except by an observer, which needs it for the next list. A call may also insist on one
+//! node.
 //!
 //! If the chosen host has no link yet, the call waits briefly for its dial, and then chooses again. If no host is
 //! usable, it dials each once before it fails.
@@ -40,6 +41,8 @@ pub(crate) struct Search<'a> {
     channel: Option<Channel>,
     /// Whether the call only observes, which it may do at any process.
     observes: bool,
+    /// Whether no other node will do than the preferred one.
+    insists: bool,
     /// The hosts of the call's earlier attempts.
     tried: &'a [HostId],
     /// From its second retry on, or in its last, a call tries an avoided host rather than one that has failed it.
@@ -121,7 +124,13 @@ impl Search<'_> {
     /// An observer leaves a host that has sent it nothing for any other, or it would stay with an isolated one.
     pub(crate) fn needing(self, need: Need) -> Self {
         let observes = need == Need::Observation;
-        Self { channel: need.channel(), observes, needs_untried_host: self.needs_untried_host || observes, ..self }
+        let needs_untried_host = self.needs_untried_host || observes;
+        Self { channel: need.channel(), observes, insists: need == Need::Node, needs_untried_host, ..self }
+    }
+
+    /// Whether the call insists on one node, and another is known to be at this host.
+    fn rules_out(&self, host: &Host) -> bool {
+        self.insists && host.node().is_some_and(|node| Some(node) != self.preferred)
     }
 
     /// Whether the host has refused the call's channel. It may serve it by now, so first attempts soon try it again.
@@ -144,7 +153,7 @@ impl Search<'_> {
 
     /// `None` if the call cannot use the host now.
     fn rank(&self, now: Instant, host: &Host, rules: &Rules) -> Option<Rank> {
-        if host.is_barred() && !self.observes {
+        if host.is_barred() && !self.observes || self.rules_out(host) {
             return None;
         }
         // A call has had its try at a host once a dial has failed during its search, or two have ended.
@@ -205,6 +214,7 @@ impl HostTable {
             preferred,
             channel: None,
             observes: false,
+            insists: false,
             tried,
             needs_untried_host: tried.len() >= self.rules.max_retries.min(2) as usize,
             began: now,
@@ -309,7 +319,9 @@ impl HostTable {
             self.rules.connections_max.saturating_sub(self.hosts.iter().filter(|host| host.is_dialling()).count());
         let awaits_list_until =
             self.hosts.iter().filter_map(Host::awaits_list_until).max().filter(|until| now < *until);
-        let is_untried = |host: &&mut Host| !host.has_failed_after(search.dials_before) && !host.is_barred();
+        let is_untried = |host: &&mut Host| {
+            !host.has_failed_after(search.dials_before) && !host.is_barred() && !search.rules_out(host)
+        };
         let mut untried = Vec::from_iter(self.hosts.iter_mut().filter(is_untried));
         let expects_addresses = search.has_begun_look_up && self.look_up == LookUp::Running;
         if untried.is_empty() && !expects_addresses {
