@@ -28,6 +28,7 @@ const ALONE: [(&str, &[&str]); 27] = [
     ("cluster-agent", &["--features", "full"]),
     ("cluster-grpc", &[]),
     ("cluster-shards", &[]),
+    ("cluster-replicas", &[]),
     ("cluster-durable", &[]),
     ("cluster-durable", &["--no-default-features", "--features", "ring"]),
     ("cluster-durable", &["--no-default-features", "--features", "ring,postgres,sim"]),

@@ -50,7 +50,9 @@ impl Suite {
         match self {
             Self::Membership => &["cluster-failure", "cluster-manager", "cluster-sim", "cluster-testkit"],
             Self::Links => &["cluster-grpc", "cluster-manager", "cluster-pool", "cluster-testkit", "systems"],
-            Self::Durable => &["cluster-durable", "cluster-shards", "counter", "durable-campaigns", "wallet"],
+            Self::Durable => {
+                &["cluster-durable", "cluster-replicas", "cluster-shards", "counter", "durable-campaigns", "wallet"]
+            }
             Self::Raft => &["cluster-raft", "raft_kv"],
             _ => &[],
         }

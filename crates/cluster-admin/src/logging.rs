@@ -124,9 +124,9 @@ const LEVELS: &str = "a level (error, warn, info, debug, trace), or levels by ta
 
 /// The crates of this library, and those of its dependencies that log. `cluster` is the agent, and the targets of events.
 const QUIET_CRATES: &str = "cluster cluster_admin cluster_durable cluster_failure cluster_gossip cluster_grpc \
-    cluster_identity cluster_lifeline cluster_manager cluster_pool cluster_raft cluster_shards cluster_testkit \
-    cluster_transport cluster_types deadpool_postgres h2 hickory_net hickory_proto hickory_resolver hyper hyper_util mio \
-    openraft quinn quinn_proto quinn_udp rustls tokio_postgres tonic tower";
+    cluster_identity cluster_lifeline cluster_manager cluster_pool cluster_raft cluster_replicas cluster_shards \
+    cluster_testkit cluster_transport cluster_types deadpool_postgres h2 hickory_net hickory_proto hickory_resolver hyper \
+    hyper_util mio openraft quinn quinn_proto quinn_udp rustls tokio_postgres tonic tower";
 
 /// The application logs from `info` up, and the library its warnings. It also logs an application's start and stop, and the
 /// result of reloading keys, because an operator has just asked for it.

@@ -32,6 +32,7 @@ const EDGES: [(&str, &[&str]); 35] = [
     ("cluster-agent", &["cluster-manager", "cluster-admin"]),
     ("cluster-grpc", &["cluster-manager"]),
     ("cluster-shards", &["cluster-manager"]),
+    ("cluster-replicas", &["cluster-manager"]),
     ("cluster-durable", &["cluster-manager", "cluster-admin", "cluster-shards", "cluster-testkit"]),
     ("cluster-raft", &["cluster-manager"]),
     ("services", &["cluster-manager", "cluster-grpc"]),

@@ -29,6 +29,7 @@ const LIBRARIES: &[&str] = &[
     "cluster_manager",
     "cluster_pool",
     "cluster_raft",
+    "cluster_replicas",
     "cluster_shards",
     "cluster_transport",
     "h2",
