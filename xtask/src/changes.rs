@@ -17,6 +17,7 @@ const READ_BY: &[(&str, &[&str])] = &[
             "cluster-agent",
             "cluster-durable",
             "cluster-manager",
+            "cluster-replicas",
             "cluster-testkit",
             "raft_kv",
             "testkit-tests",
@@ -34,11 +35,11 @@ const READ_BY: &[(&str, &[&str])] = &[
     ("docs/operations/durable-services.md", &["cluster-durable", "wallet"]),
     ("docs/reference/", &["cluster-agent", "guide"]),
     ("docs/reference/limits.md", &["cluster-pool"]),
-    ("docs/reference/metrics.md", &["cluster-durable", "cluster-manager"]),
+    ("docs/reference/metrics.md", &["cluster-durable", "cluster-manager", "cluster-replicas"]),
     ("docs/start/", &["cluster-agent", "guide"]),
     ("docs/testing/", &["guide"]),
     ("examples/services/", &["cluster-grpc"]),
-    ("fuzz/corpus/", &["cluster-gossip", "cluster-lifeline", "cluster-transport"]),
+    ("fuzz/corpus/", &["cluster-gossip", "cluster-lifeline", "cluster-replicas", "cluster-transport"]),
 ];
 
 /// Packages whose programs are started by the tests of one that does not depend on them, and those tests as a filter of

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_manager::layers::STORE_KEY;
-use cluster_manager::{ConnectionManager, Keys, NodeId, Request};
+use cluster_manager::{ConnectionManager, KeyEvent, Keys, NodeId, Request};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{sleep, timeout};
@@ -26,12 +26,13 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Returns when the node has stopped.
 pub(crate) async fn follow_notices(node: &Node, announcements: &Keys) {
     let mut watch = announcements.watch(STORE_KEY);
-    while watch.next().await.is_some() {
+    while let Some(first) = watch.next().await {
         // One look covers all changes that have arrived.
-        while let Some(Some(_)) = watch.next().now_or_never() {}
+        let arrived = std::iter::from_fn(|| watch.next().now_or_never().flatten());
+        let has_caught_up = arrived.chain([first]).filter(|event| *event == KeyEvent::CaughtUp).count() > 0;
         let entries = announcements.scan(STORE_KEY).into_iter().filter(|entry| entry.key == STORE_KEY);
         let notices = entries.filter_map(|entry| Some((entry.node, Notice::decode(&entry.value)?)));
-        node.set_notices(Notices(notices.collect()));
+        node.set_notices(Notices(notices.collect()), has_caught_up);
     }
 }
 

@@ -13,19 +13,25 @@ use crate::replicas::Replicas;
 use crate::routes;
 
 const VERSION: Definition =
-    metric("cluster_layout_version", Gauge, "The newest layout that this node knows; 0 for none.");
-const CHANGING: Definition = metric("cluster_layout_changing", Gauge, "1 while the layout is copying or switching.");
+    metric("cluster_layout_version", Gauge, "the newest version of the layout that this node knows; 0 for none");
+const CHANGING: Definition = metric("cluster_layout_changing", Gauge, "1 while the layout is copying or switching");
 const STALLED: Definition =
-    metric("cluster_layout_stalled", Gauge, "1 while a change cannot go on, or this store's part in it fails.");
-const FAILED: Definition =
-    metric("cluster_layout_requests_failed_total", Counter, "This node's reads and writes that reached no quorum.");
+    metric("cluster_layout_stalled", Gauge, "1 while health reports that a change or a deletion cannot go on");
+const FAILED: Definition = metric(
+    "cluster_layout_requests_failed_total",
+    Counter,
+    "reads and writes of this node that found no layout or no quorum",
+);
 const REFUSED: Definition = metric(
     "cluster_layout_requests_refused_total",
     Counter,
-    "Requests that this store did not confirm, for another version or disk, or a key being deleted.",
+    "requests that this store did not confirm, which is normal in a change",
 );
-const COPIED: Definition =
-    metric("cluster_layout_entries_copied_total", Counter, "Entries that this store has copied, for each receiver.");
+const COPIED: Definition = metric(
+    "cluster_layout_entries_copied_total",
+    Counter,
+    "entries that this store has copied, counted for each receiver",
+);
 
 pub(crate) struct LayoutLayer(pub(crate) Replicas);
 
@@ -61,5 +67,19 @@ impl Layer for LayoutLayer {
 
     async fn answer(&self, request: LayerRequest) -> Result<Value, LayerError> {
         routes::answer(&self.0, request).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_each_metric() {
+        let manual = include_str!("../../../docs/reference/metrics.md");
+        for Definition { name, kind, meaning, .. } in [VERSION, CHANGING, STALLED, FAILED, REFUSED, COPIED] {
+            let row = format!("| `{name}` | {} | `group` | {meaning} |", format!("{kind:?}").to_lowercase());
+            assert!(manual.contains(&row), "docs/reference/metrics.md lacks {row}");
+        }
     }
 }

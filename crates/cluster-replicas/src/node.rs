@@ -23,6 +23,8 @@ pub(crate) struct Node {
     pub(crate) caller: QuorumCaller,
     layout: Mutex<Option<Layout>>,
     notices: Mutex<Arc<Notices>>,
+    /// Whether this member has joined, and has heard what was announced by then.
+    has_caught_up: AtomicBool,
     pub(crate) fetches: Mutex<Fetches>,
     /// Wakes all who wait for anything here or in the store. Requests in a stable layout never touch it.
     changed: Notify,
@@ -76,6 +78,7 @@ impl Node {
             caller,
             layout: Mutex::default(),
             notices: Mutex::default(),
+            has_caught_up: AtomicBool::new(false),
             fetches: Mutex::default(),
             changed: Notify::new(),
             stopped: CancellationToken::new(),
@@ -113,9 +116,14 @@ impl Node {
         Arc::clone(&self.notices.lock())
     }
 
-    pub(crate) fn set_notices(&self, notices: Notices) {
+    pub(crate) fn set_notices(&self, notices: Notices, has_caught_up: bool) {
         *self.notices.lock() = Arc::new(notices);
+        self.has_caught_up.fetch_or(has_caught_up, Ordering::Release);
         self.wake();
+    }
+
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.has_caught_up.load(Ordering::Acquire)
     }
 
     /// Asks for a search for a newer layout, and returns its number.

@@ -21,6 +21,8 @@ use crate::replicas::Replicas;
 /// How often a command looks whether its stores and their metadata have arrived.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
+const NOT_JOINED: &str = "this node is not in touch with its cluster, and may not know the layout: see its health";
+
 /// # Managing the layout
 /// Any member can do this, whether or not it is a store. A client cannot.
 impl Replicas {
@@ -48,6 +50,7 @@ impl Replicas {
     /// If the future is dropped, the layout may still be created.
     pub async fn create(&self, first: &FirstLayout, timeout: Duration) -> Result<Layout, ChangeError> {
         let command = Command::begin(&self.node, timeout)?;
+        command.newest().await;
         command.check_none_exists()?;
         let candidates = command.candidates(first.stores.iter().map(|store| &store.name)).await?;
         command.check_none_exists()?;
@@ -136,12 +139,14 @@ impl<'a> Command<'a> {
     }
 
     async fn newest(&self) -> Option<Layout> {
-        self.until(|| announcing_newer(self.node).is_empty()).await;
+        let is_informed = || self.node.has_caught_up() || self.node.layout().is_some();
+        self.until(|| is_informed() && announcing_newer(self.node).is_empty()).await;
         self.node.layout()
     }
 
     async fn layout(&self) -> Result<Layout, ChangeError> {
         self.newest().await.ok_or_else(|| match self.node.notices().ids().len() {
+            0 if !self.node.has_caught_up() => ChangeError::Unavailable(NOT_JOINED.to_owned()),
             0 => ChangeError::Conflict("no store that is up has a layout: start the stores, or create one".to_owned()),
             1 => ChangeError::Unavailable("the layout could not be fetched from its stores: try again".to_owned()),
             _ => ChangeError::Conflict("the stores have several layouts: see `layout_conflict` in health".to_owned()),
@@ -167,7 +172,11 @@ impl<'a> Command<'a> {
     fn check_none_exists(&self) -> Result<(), ChangeError> {
         let id = self.node.layout().map(|layout| layout.id()).or_else(|| self.node.notices().ids().pop_first());
         let exists = |id| ChangeError::Conflict(format!("the layout {id} exists already: apply a change instead"));
-        id.map(exists).map_or(Ok(()), Err)
+        match id {
+            Some(id) => Err(exists(id)),
+            None if self.node.has_caught_up() => Ok(()),
+            None => Err(ChangeError::Unavailable(NOT_JOINED.to_owned())),
+        }
     }
 
     async fn candidates<'n>(&self, names: impl Iterator<Item = &'n NodeId>) -> Result<Candidates, ChangeError> {

@@ -191,7 +191,6 @@ impl QuorumCaller {
 
     /// Sends one request by this caller's route.
     #[doc(hidden)]
-    #[must_use]
     pub fn call_one(&self, node: &NodeId, request: Request) -> BoxFuture<'static, Result<Reply, MessageError>> {
         self.route.call(node, request)
     }

@@ -127,6 +127,11 @@ fn a_reply_confirms_only_the_fence_that_it_was_sealed_for() {
     assert_eq!(fence.unseal(&mut Bytes::new()), Err(Refusal::Unchecked));
 }
 
+#[test]
+fn damaged_files_and_notices_are_read_or_refused() {
+    outside_tools::check_parser("layouts", check_parsers);
+}
+
 fn any_value() -> impl Strategy<Value = Value> {
     prop_oneof![
         Just(Value::Null),

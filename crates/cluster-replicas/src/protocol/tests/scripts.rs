@@ -7,7 +7,7 @@ use crate::protocol::agreement::{Ballot, Proposal, Round, Step};
 use crate::protocol::fence::Fence;
 use crate::protocol::id::LayoutId;
 use crate::protocol::keeper::Keeper;
-use crate::protocol::layout::{Layout, Phase};
+use crate::protocol::layout::{Access, Layout, Phase};
 use crate::protocol::notice::Notices;
 use crate::protocol::planted::Bug;
 use crate::protocol::progress::due_successor;
@@ -60,6 +60,20 @@ fn a_lagging_store_confirms_no_write_that_it_then_deletes() {
     check(script, Bug::SkipsCheckBefore);
 }
 
+/// A store has heard of a change, and is still writing it to its file when a write under the old version arrives.
+#[test]
+fn a_store_confirms_no_outdated_write_after_its_scan() {
+    let script = || {
+        let stable = first(&[0, 1, 2]);
+        let store = keeper(0, &stable);
+        let unsaved = Keeper::new(store.record_with(Some(&stable.copying_to(ring(&[0, 1, 3])).unwrap())));
+        let has_scanned = if Bug::ScansBeforeEnforcing.is_planted() { &unsaved } else { &store }.due_copy().is_some();
+        let fence = Fence::new(&stable, slot(0).disk, 0);
+        !(has_scanned && store.check_before(fence).and(store.check_after(fence)).is_ok())
+    };
+    check(script, Bug::ScansBeforeEnforcing);
+}
+
 /// Without data, the old ring has copied at once. The new one would have to decide the next version.
 #[test]
 fn a_change_to_stores_that_are_dead_can_still_be_abandoned() {
@@ -75,6 +89,20 @@ fn a_change_to_stores_that_are_dead_can_still_be_abandoned() {
         (next(4), next(5)) == (None, Some(Phase::Switching))
     };
     check(script, Bug::SwitchesToSilentRing);
+}
+
+/// Stores 0 and 1 have a write. No disk gains its key, so the copy sends nothing.
+#[test]
+fn a_smaller_ring_never_leaves_a_quorum_of_owners_that_have_missed_a_write() {
+    let script = || {
+        let Ok(copying) = first(&[0, 1, 2]).copying_to(ring(&[2])) else { return true };
+        let mut holders = vec![slot(0).disk, slot(1).disk];
+        holders.extend(copying.copy_targets(slot(0).disk, 0).iter().map(|target| target.disk));
+        let switching = copying.advanced().unwrap();
+        let read = switching.route(0, Access::Read);
+        read.targets.iter().filter(|(owner, _)| !holders.contains(&owner.disk)).count() < read.needed[0]
+    };
+    check(script, Bug::LetsOwnersFall);
 }
 
 #[test]

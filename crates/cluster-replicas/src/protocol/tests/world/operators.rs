@@ -16,6 +16,8 @@ use crate::protocol::tests::name;
 /// Empty once the round has ended.
 type Running = Rc<RefCell<Option<Round>>>;
 
+type Answered = Box<dyn FnOnce(&mut World, Answer)>;
+
 impl World {
     pub(super) fn operate(&mut self) {
         let machine = self.any_machine();
@@ -114,7 +116,7 @@ impl World {
         }
     }
 
-    fn consider(&mut self, acceptor: usize, motion: Motion, answered: Box<dyn FnOnce(&mut Self, Answer)>) {
+    fn consider(&mut self, acceptor: usize, motion: Motion, answered: Answered) {
         let Some(process) = &mut self.machines[acceptor].process else { return };
         if process.is_saving {
             return self.after(500, self.within(acceptor, move |world| world.consider(acceptor, motion, answered)));

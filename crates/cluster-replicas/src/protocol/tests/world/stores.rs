@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use super::{KEYS, MACHINES, S, World, machine_of};
 use crate::protocol::fence::Fence;
-use crate::protocol::keeper::Keeper;
 use crate::protocol::layout::Layout;
 use crate::protocol::planted::Bug;
 use crate::protocol::record::Record;
@@ -55,9 +54,6 @@ impl World {
         let Some(process) = &mut self.machines[machine].process else { return };
         if layout.supersedes(process.known.as_ref()) {
             process.known = Some(layout.clone());
-            if Bug::ScansBeforeEnforcing.is_planted() {
-                self.copy(machine);
-            }
             self.save_news(machine);
         }
     }
@@ -95,11 +91,7 @@ impl World {
 
     fn copy(&mut self, machine: usize) {
         let process = self.process(machine);
-        let due = if Bug::ScansBeforeEnforcing.is_planted() {
-            Keeper::new(process.keeper.record_with(process.known.as_ref())).due_copy().cloned()
-        } else {
-            process.keeper.due_copy().cloned()
-        };
+        let due = process.keeper.due_copy().cloned();
         let Some(layout) = due.filter(|layout| process.scan != Some(layout.version())) else { return };
         process.scan = Some(layout.version());
         let mut entries = Vec::new();

@@ -1,0 +1,9 @@
+//! A whole store on whole nodes, mostly in virtual time.
+
+mod campaign;
+mod changes;
+mod costs;
+mod db;
+mod fleet;
+mod guards;
+mod losses;
