@@ -8,7 +8,7 @@ use crate::shell::{output, run};
 
 /// The crates and arguments to build with. Crates that support another cryptography library are built with all features
 /// except that one: the validated library needs CMake and Go, and the suite `fips` tests it.
-const ALONE: [(&str, &[&str]); 27] = [
+const ALONE: [(&str, &[&str]); 28] = [
     ("cluster-sites", &["--all-features"]),
     ("cluster-types", &[]),
     ("cluster-failure", &[]),
