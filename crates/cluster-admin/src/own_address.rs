@@ -23,10 +23,13 @@ pub(crate) fn matching(filter: &AddressFilter, bound: IpAddr) -> Result<Addresse
     let selected = all.iter().filter(|own| filter.matches(own)).map(|own| own.ip);
     let Some(first) = selected.clone().min_by_key(IpAddr::is_ipv6) else {
         let each = Vec::from_iter(all.iter().map(|own| format!("{} ({})", own.ip, own.interface)));
+        let instead = match each.is_empty() {
+            true => format!("because it binds {bound}, and no interface has such an address"),
+            false => format!("but on [{}]", each.join(", ")),
+        };
         return Err(refusal(format!(
-            "this node would listen on no address {filter}, but on [{}]: run it on the cluster's network, or give an IP \
-             address, an interface or a network that other members reach",
-            each.join(", ")
+            "this node would listen on no address {filter}, {instead}: run it on the cluster's network, or give an IP \
+             address, an interface or a network that other members reach"
         )));
     };
     Ok((first, selected.clone().find(|ip| ip.is_ipv4() != first.is_ipv4())))
@@ -69,5 +72,18 @@ const fn is_private(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_private(),
         IpAddr::V6(ip) => ip.is_unique_local(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bound_address_that_no_interface_has_is_named_instead_of_an_empty_list() {
+        let filter = AddressFilter::Interface("wg9".into());
+        let refusal = matching(&filter, [127, 0, 0, 77].into()).unwrap_err().to_string();
+        assert!(refusal.contains("no interface has") && refusal.contains("127.0.0.77"), "{refusal}");
+        assert!(!refusal.contains("[]"), "{refusal}");
     }
 }
