@@ -119,6 +119,7 @@ impl Opening {
                 Err(_) => sleep(PAUSE_MIN).await,
             }
         }
+        address.host.note_waiting_server();
         if self.settings.readiness == StoreReadiness::Required {
             spawn_until_draining(cluster, &address, self.wait(cluster.downgrade(), life, health));
             return Ok(());

@@ -209,6 +209,14 @@ impl ShardHost {
         self.followed.get_or_init(|| self.leading.servers.follow(&self.group, count));
     }
 
+    /// Notes that this node waits to serve the group, so that its health does not advise starting a server.
+    #[doc(hidden)]
+    pub fn note_waiting_server(&self) {
+        for followed in self.leading.servers.followed().iter().filter(|followed| followed.name == self.group) {
+            followed.has_waiting_server.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Follows whether this node is drained.
     #[doc(hidden)]
     #[must_use]

@@ -52,6 +52,7 @@ impl Service {
         let mut awaited = problems.iter().filter(|problem| problem.kind.as_str() == "durable_store_awaited");
         let says_why = awaited.any(|it| it.text.contains(reason) && it.text.contains("`cluster-durable init`"));
         assert!(says_why && !health.is_ready(), "{problems:?}");
+        assert!(!problems.iter().any(|problem| problem.text.contains("start one of its servers")), "{problems:?}");
     }
 
     async fn until_ready(&self) {

@@ -1,5 +1,6 @@
 //! What the servers of shards on this node report to its health, its metrics and its shutdown.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -70,6 +71,8 @@ pub struct DurableStats {
 pub(crate) struct Followed {
     pub(crate) name: String,
     pub(crate) count: u32,
+    /// Whether this node has had to wait before it could serve the group.
+    pub(crate) has_waiting_server: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +98,7 @@ impl Servers {
 
     /// The group counts as followed until the result is dropped.
     pub(crate) fn follow(&self, name: &str, count: u32) -> Arc<Followed> {
-        let group = Arc::new(Followed { name: name.to_owned(), count });
+        let group = Arc::new(Followed { name: name.to_owned(), count, has_waiting_server: AtomicBool::new(false) });
         let mut all = self.followed.lock();
         all.retain(|group| group.strong_count() > 0);
         all.push(Arc::downgrade(&group));

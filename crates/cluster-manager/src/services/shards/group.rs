@@ -1,6 +1,7 @@
 //! The state of a group of shards, put together from its members' announcements.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use cluster_types::NodeId;
 
@@ -52,9 +53,12 @@ impl ShardGroup {
         shard_of(key.as_ref(), self.count as u32)
     }
 
-    fn unserved(Followed { name, count }: &Followed) -> Self {
-        let problem =
-            Kind::SHARDS_UNSERVED.with(format!("no member serves the group {name:?}: start one of its servers"));
+    fn unserved(Followed { name, count, has_waiting_server }: &Followed) -> Self {
+        let advice = match has_waiting_server.load(Ordering::Relaxed) {
+            true => "this node's other problems say what it waits for",
+            false => "start one of its servers",
+        };
+        let problem = Kind::SHARDS_UNSERVED.with(format!("no member serves the group {name:?}: {advice}"));
         let count = *count as usize;
         Self { name: name.clone(), count, unowned: count, members: Vec::new(), problems: vec![problem] }
     }
