@@ -15,6 +15,14 @@ const RECORD: &str = "durable_migrations";
 
 const TO_RESTORE: &str = "restore a whole backup; to begin empty instead, drop all views, tables, sequences and routines whose names begin with `durable_`";
 
+/// Whether the caller means to create a store. Otherwise a new one may mean a wrong URL, and gets a warning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NewStore {
+    #[cfg_attr(not(feature = "tool"), expect(dead_code, reason = "only the program creates stores on purpose"))]
+    Expected,
+    Unexpected,
+}
+
 pub(super) struct Migration {
     /// The file's name, which begins with the migration's number.
     pub(super) file: &'static str,

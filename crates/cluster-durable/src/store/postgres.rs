@@ -47,6 +47,7 @@ use tokio::time::{Instant, timeout};
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
+use super::migrations::NewStore;
 use super::sql::{self, Dialect, Sql, Statement};
 use super::{
     Commit, Found, Group, Head, Heartbeat, Lookup, Now, Options, PROBE_LEN, Page, Polled, Position, Proven, Ruling,
@@ -173,7 +174,7 @@ impl Postgres {
         let migrate = async move {
             let work = async {
                 let path = SearchPath::find(in_use.client(), schema, &name).await?;
-                schema::migrate(in_use.client(), path.schema.clone(), &name).await.map(|()| path)
+                schema::migrate(in_use.client(), path.schema.clone(), &name, NewStore::Unexpected).await.map(|()| path)
             };
             let ended = timeout(MIGRATION_TIMEOUT, work).await;
             let silence =

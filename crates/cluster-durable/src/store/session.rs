@@ -6,6 +6,7 @@
 use std::io;
 
 use super::calls::bounded;
+use super::migrations::NewStore;
 use super::sql::{Dialect, Purpose, Row, Statement, Survey, Transaction};
 use super::{StoreErrorKind, is_postgres, postgres, sqlite, unquoted, why_unknown};
 
@@ -42,10 +43,11 @@ impl Session {
     }
 
     /// Creates the tables that the store lacks.
-    pub(crate) async fn migrate(&mut self) -> io::Result<()> {
+    pub(crate) async fn migrate(&mut self, purpose: Purpose) -> io::Result<()> {
+        let new = if purpose == Purpose::Create { NewStore::Expected } else { NewStore::Unexpected };
         match self {
-            Self::Postgres(session) => session.migrate().await,
-            Self::Sqlite(session) => session.migrate(),
+            Self::Postgres(session) => session.migrate(new).await,
+            Self::Sqlite(session) => session.migrate(new),
         }
     }
 

@@ -29,7 +29,7 @@ use tokio::sync::{Mutex, OnceCell};
 use tokio::task::spawn_blocking;
 
 use super::closure::HEAD_IS_GONE;
-use super::migrations::{Catalog, Migration};
+use super::migrations::{Catalog, Migration, NewStore};
 use super::sql::{self, Dialect, Sql, Statement};
 use super::{
     Bytes, Commit, Found, Group, Head, Heartbeat, Lookup, Now, Page, Polled, Position, Proven, Ruling, Scans, Selected,
@@ -107,7 +107,7 @@ fn open(url: &Url) -> Result<Sessions, StoreError> {
     let _ = url.create_private();
     let mut writer = open_file(url).map_err(|error| url.explain(describe(error)))?;
     let path = writer.path().filter(|path| !path.is_empty()).ok_or_else(file::is_no_file)?.to_owned();
-    migrate(&mut writer, &path)?;
+    migrate(&mut writer, &path, NewStore::Unexpected)?;
     let files = Arc::new(Files::as_they_are(&path));
     let session = |connection, behavior| Session {
         connection: Arc::new(Mutex::new(connection)),
@@ -193,13 +193,15 @@ fn catalog(db: &Connection) -> Result<Catalog> {
     Ok(catalog)
 }
 
-fn migrate(db: &mut Connection, path: &str) -> Result<(), StoreError> {
+fn migrate(db: &mut Connection, path: &str, new: NewStore) -> Result<(), StoreError> {
     let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate).map_err(describe)?;
     let catalog = catalog(&transaction).map_err(describe)?;
     let pending = catalog.pending(&MIGRATIONS)?;
     pending.iter().try_for_each(|migration| transaction.execute_batch(migration.sql)).map_err(describe)?;
     transaction.commit().map_err(describe)?;
-    if let Some(last) = pending.last() {
+    if let Some(last) = pending.last()
+        && (!catalog.is_new() || new == NewStore::Unexpected)
+    {
         tracing::warn!(file = path, is_new = catalog.is_new(), migration = last.file, "created tables in the store");
     }
     Ok(())

@@ -44,7 +44,7 @@ impl Archive {
                      write out the host, port, user, database and schema, or unset the variable that the warning names"
                 )));
             }
-            session.migrate().await?;
+            session.migrate(purpose).await?;
             survey.objects.extend(Snapshot::LATER_TABLES.map(String::from));
         }
         Ok(Self { session, survey })

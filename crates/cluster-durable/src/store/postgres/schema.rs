@@ -15,7 +15,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::errors::describe;
 use super::row_security::CHECK_CATALOG;
-use crate::store::migrations::{Catalog, Migration};
+use crate::store::migrations::{Catalog, Migration, NewStore};
 use crate::store::{StoreError, StoreErrorKind, leftovers};
 
 /// Append a new migration here, and never edit a released one. Its SQL must be repeatable, and insert its own number
@@ -132,7 +132,7 @@ pub(super) async fn catalog(client: &Client, schema: &Schema) -> Result<Catalog,
     Ok(catalog)
 }
 
-pub(super) async fn migrate(client: &Client, schema: Schema, store: &str) -> Result<(), StoreError> {
+pub(super) async fn migrate(client: &Client, schema: Schema, store: &str, new: NewStore) -> Result<(), StoreError> {
     let path = Some(&schema);
     let catalog = catalog(client, &schema).await?;
     let database = texts(client, None, "SELECT current_database()").await?.concat();
@@ -162,14 +162,16 @@ pub(super) async fn migrate(client: &Client, schema: Schema, store: &str) -> Res
         let migrated = self::catalog(client, &schema).await?;
         check(&migrated)?;
         is_view_postponed = view::is_postponed(&migrated);
-        tracing::warn!(
-            store,
-            database,
-            schema = schema.0,
-            is_new = catalog.is_new(),
-            migration = last.file,
-            "created tables and procedures in the store"
-        );
+        if !catalog.is_new() || new == NewStore::Unexpected {
+            tracing::warn!(
+                store,
+                database,
+                schema = schema.0,
+                is_new = catalog.is_new(),
+                migration = last.file,
+                "created tables and procedures in the store"
+            );
+        }
     }
     if is_view_postponed {
         view::replace_or_warn(client, &schema, store, &pending).await;

@@ -22,6 +22,7 @@ use super::progress::Progress;
 use super::row_security::CHECK_EXEMPTION;
 use super::schema::{self, Schema};
 use super::statements;
+use crate::store::migrations::NewStore;
 use crate::store::sql::{Purpose, Row, Statement, Survey, Transaction, Value};
 use crate::store::{StoreError, StoreErrorKind};
 
@@ -118,8 +119,9 @@ impl Session {
         within(TIMEOUT, &self.name, call.map_err(describe)).await
     }
 
-    pub(crate) async fn migrate(&self) -> io::Result<()> {
-        within(TIMEOUT, &self.name, schema::migrate(&self.connection().client, self.schema.clone(), &self.name)).await
+    pub(crate) async fn migrate(&self, new: NewStore) -> io::Result<()> {
+        within(TIMEOUT, &self.name, schema::migrate(&self.connection().client, self.schema.clone(), &self.name, new))
+            .await
     }
 
     pub(crate) async fn begin(&self, kind: Transaction) -> io::Result<()> {

@@ -92,13 +92,14 @@ mod tests {
     use super::super::{migrate, number, open_group};
     use super::*;
     use crate::encoding::message_id;
+    use crate::store::migrations::NewStore;
     use crate::store::{Bytes, Position};
 
     /// Sets 100 named timers of a key that has `others` timers, renews them and cancels them. Returns the steps of
     /// SQLite's virtual machine in all deletions.
     fn steps_beside(others: u64) -> i32 {
         let mut db = Connection::open_in_memory().unwrap();
-        migrate(&mut db, "memory").unwrap();
+        migrate(&mut db, "memory", NewStore::Unexpected).unwrap();
         let group = open_group(&db, "g", 1, 0).unwrap();
         let message = |id: Vec<u8>| {
             let position = Position { shard: 0, due: 9, id: id.into() };

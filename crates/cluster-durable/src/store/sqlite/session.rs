@@ -10,6 +10,7 @@ use rusqlite::{Connection, params_from_iter};
 use super::file::{self, Files, Url};
 use super::reading::{self, Stamp};
 use super::{MIGRATIONS, catalog, describe, migrate, open_file, path_of, room, statements};
+use crate::store::migrations::NewStore;
 use crate::store::sql::{Purpose, Row, Statement, Survey, Transaction};
 use crate::store::{StoreError, StoreErrorKind};
 
@@ -63,10 +64,10 @@ impl Session {
         self.stamp.as_ref().map_or(Ok(()), Stamp::check).map_err(|error| error.at(&self.url.name()).into())
     }
 
-    pub(crate) fn migrate(&mut self) -> io::Result<()> {
+    pub(crate) fn migrate(&mut self, new: NewStore) -> io::Result<()> {
         self.stamp = None;
         self.connection = self.named(open_file(&self.url))?;
-        migrate(&mut self.connection, &self.url.path).map_err(|error| error.at(&self.url.name()))?;
+        migrate(&mut self.connection, &self.url.path, new).map_err(|error| error.at(&self.url.name()))?;
         self.files = Files::as_they_are(&self.url.path);
         Ok(())
     }

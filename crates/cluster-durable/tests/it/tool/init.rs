@@ -119,6 +119,26 @@ async fn each_service_waits_for_its_own_init_and_creates_no_table_or_schema_mean
     }
 }
 
+fn assert_init_warns_of_nothing(url: &str) {
+    let output = command(url, &["init"]).output().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && !said.contains("WARN"), "{said}");
+}
+
+#[test]
+fn init_creates_a_file_without_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_init_warns_of_nothing(&sqlite(&dir, "store"));
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn init_creates_tables_without_a_warning() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    assert_init_warns_of_nothing(&server.url());
+}
+
 #[tokio::test]
 async fn only_nodes_for_trials_and_tests_create_groups_without_init() {
     let authority = Cluster::local_authority("test").unwrap();
