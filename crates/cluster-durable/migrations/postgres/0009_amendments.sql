@@ -38,6 +38,34 @@ BEGIN
     END IF;
 END $$;
 
+-- A commit deletes its applied messages one by one, which takes three times as long as one statement for all. That statement goes
+-- in front of the loop, which then runs only if a row was missed, as when an operator has updated it meanwhile. The statement
+-- finds rows by `ctid`, so that no statistics change its plan. That needs a right on the whole table, and the ids keep partitions apart.
+DO $$ DECLARE
+    _procedure oid;
+    _loop text := 'FOR n IN 1 .. cardinality(_consumed_of) LOOP';
+    _all_at_once text := $new$IF cardinality(_consumed_of) > 1 AND has_table_privilege('durable_messages'::regclass, 'SELECT') THEN
+        DECLARE
+            _deleted_at_once int;
+        BEGIN
+            DELETE FROM durable_messages WHERE ctid = ANY (ARRAY (
+                    SELECT (SELECT ctid FROM durable_messages WHERE group_id = _group AND shard = _shards[i] AND due = r.due AND id = r.id)
+                    FROM unnest(_consumed_of, _consumed_dues, _consumed_ids) AS r (i, due, id) WHERE _applies[i]))
+                AND (id IN (SELECT unnest(_consumed_ids))) IS TRUE;
+            GET DIAGNOSTICS _deleted_at_once = ROW_COUNT;
+            IF _deleted_at_once = cardinality(_consumed_of) THEN _consumed_of := '{}'; END IF;
+        END;
+    END IF;
+    $new$;
+BEGIN
+    SELECT p.oid INTO _procedure FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+        WHERE nspname = current_schema() AND proname = 'durable_commit_ranged' AND pg_has_role(proowner, 'USAGE')
+            AND strpos(prosrc, _loop) > 0 AND strpos(prosrc, '_deleted_at_once') = 0;
+    IF FOUND THEN EXECUTE replace(pg_get_functiondef(_procedure), _loop, _all_at_once || _loop); END IF;
+EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN
+    RAISE WARNING 'durable_commit_ranged is not amended: have its owner run 0009_amendments.sql';
+END $$;
+
 -- Two settings hide a late message from `durable_guard_floors`, so that it runs out of order: a sender's `session_replication_role`,
 -- unless the trigger always fires, and a cache of the sequence. A disabled trigger stays so, because nodes then use no floors.
 -- Commits queue behind these locks, so this comes last and waits only briefly. The next start tries again.

@@ -79,7 +79,7 @@ async fn use_one_key(store: &dyn Store, group: Group) -> io::Result<()> {
     let cancelled = [&b"can"[..], &[5; 17]].map(|prefix| ("k".into(), prefix.into()));
     commit(store, group, |commit| commit.cancelled.extend(cancelled)).await?;
     let remove = |commit: &mut Commit| {
-        commit.consumed.push(position("applied"));
+        commit.consumed.extend(["applied", "cancelled"].map(position));
         commit.erased.insert("k".into());
         commit.states.insert("k".into(), None);
     };
@@ -87,6 +87,42 @@ async fn use_one_key(store: &dyn Store, group: Group) -> io::Result<()> {
     commit(store, group, |_| {}).await?;
     assert_eq!(store.expire(group, &[0], 100).await?, 1);
     Ok(())
+}
+
+#[tokio::test]
+#[cfg_attr(not(long_tests), ignore = "long")]
+async fn one_statement_deletes_the_applied_messages_and_the_loop_one_that_is_updated_meanwhile() {
+    skip_without!(POSTGRES);
+    let server = Postgres::new().await.unwrap();
+    // The second start must not amend the procedure again.
+    store::connect(&server.url()).await.unwrap();
+    let store = store::connect(&server.url()).await.unwrap();
+    let group = store.open("g", 1, 0).await.unwrap();
+    let setup = format!(
+        "INSERT INTO durable_messages SELECT {}, 0, n, 'id', 'k', 0, '' FROM generate_series(1, 9) n;
+        CREATE SEQUENCE deletions;
+        CREATE FUNCTION count_deletion() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM nextval('deletions'); RETURN NULL; END $$;
+        CREATE TRIGGER counted AFTER DELETE ON durable_messages EXECUTE FUNCTION count_deletion()",
+        group.id
+    );
+    server.sql(&setup).await.unwrap();
+    let consume = async |dues: [u64; 3]| {
+        let positions = dues.map(|due| Position { shard: 0, due, id: "id".into() });
+        commit(&*store, group, |commit| commit.consumed.extend(positions)).await.unwrap();
+    };
+    let left = "SELECT string_agg(due::text, '' ORDER BY due) FROM durable_messages";
+    consume([1, 2, 4]).await;
+    assert_eq!(server.sql(left).await.unwrap(), "356789");
+    assert_eq!(server.sql("SELECT last_value FROM deletions").await.unwrap(), "1");
+
+    let update = "UPDATE durable_messages SET body = 'mended' WHERE due = 6; DO $$ BEGIN
+        WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$";
+    let beside_update = async {
+        server.until("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1").await.unwrap();
+        consume([5, 6, 8]).await;
+    };
+    tokio::join!(server.sql(update), beside_update).0.unwrap();
+    assert_eq!(server.sql(left).await.unwrap(), "379");
 }
 
 #[tokio::test]
