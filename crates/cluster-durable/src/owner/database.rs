@@ -8,6 +8,7 @@
 //! A new call that serves requests or messages goes through `Database::call`, so that it ends and its failure is
 //! reported. If the call reads a shard's rows, they also go through `Database::keep_current`.
 
+pub(crate) mod call_slots;
 pub(crate) mod clock_sync;
 pub(crate) mod identity;
 pub(crate) mod reader;
@@ -36,6 +37,7 @@ use crate::store::{
     Arbiter, Bytes, Commit, Found, Group, Head, Lookup, Message, Now, Page, Position, Proven, Scans, Selection, Store,
 };
 use crate::wire::Refusal;
+use call_slots::CallSlot;
 use clock_sync::ClockSync;
 use identity::StoreIdentity;
 use responsiveness::{LARGE_CALLS_FAIL, Responsiveness};
@@ -131,6 +133,11 @@ impl Database {
     pub(crate) fn time(&self) -> Time {
         let latency = Duration::from_millis(self.latency_ms.load(Ordering::Relaxed));
         Time { instant: Instant::now(), now: self.now(), latency }
+    }
+
+    /// Waits briefly until the store has room for a call. Gather the batch afterwards, and keep the slot during the call.
+    pub(crate) async fn call_slot(&self) -> CallSlot {
+        self.clock.call_slots.acquire().await
     }
 
     async fn call<T>(&self, what: &str, call: impl Future<Output = io::Result<T>>) -> Result<T, CallError> {

@@ -468,7 +468,7 @@ impl Scheduler {
     /// When [`next_read`](Self::next_read) has something, unless another event comes first.
     pub(crate) fn next_read_at(&self, now: Instant) -> Option<Instant> {
         let Resources { sources, memory, .. } = &self.resources;
-        sources.next_at(now, |kind| !self.is_draining && memory.allows_read(kind))
+        sources.next_at(now, |kind| memory.allows_read(kind)).filter(|_| !self.is_draining)
     }
 
     pub(crate) fn next_run(&mut self, now: Instant) -> Option<Run> {

@@ -369,6 +369,7 @@ impl Store for Postgres {
             first: answer.first,
             clock: Some(answer.clock),
             hindrance: hindrance.map(|text| format!("{}: {text}", self.name)),
+            calls_at_once: Some(self.bulkhead.ordinary_calls_max()),
         })
     }
 

@@ -135,6 +135,9 @@ pub struct Polled {
     pub clock: Option<u64>,
     /// What makes the store slow and an operator can fix, in words for health.
     pub hindrance: Option<String>,
+    /// How many reads and commits the store makes at once, if further ones queue. A node then gathers a batch only when its
+    /// call can begin, which gives fewer and larger calls under load. Only the first answer with a number counts.
+    pub calls_at_once: Option<usize>,
 }
 
 #[cfg(any(feature = "postgres", feature = "sqlite", feature = "sim"))]

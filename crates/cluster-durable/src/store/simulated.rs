@@ -411,7 +411,7 @@ impl Store for SimStore<Tables> {
                 .map(|(group, at)| Ok(tables.rows(*group)?.in_shard(at, now).find(|(at, _)| at.due <= now.of(at))));
             let first = first.collect::<io::Result<_>>()?;
             tables.epoch.get_or_init(|| epoch);
-            Ok((Polled { first, clock: Some(tables.clock_us() / 1_000), hindrance: None }, Volume::default()))
+            Ok((Polled { first, clock: Some(tables.clock_us() / 1_000), ..Polled::default() }, Volume::default()))
         };
         Ok(read(self, find).await?.0)
     }

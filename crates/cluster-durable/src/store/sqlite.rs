@@ -370,7 +370,7 @@ impl Store for Sqlite {
         let after = after.to_vec();
         let find = move |db: &Connection| {
             let first = after.iter().map(|(group, at)| messages::first(db, *group, at, now)).collect::<Result<_>>()?;
-            Ok(Polled { first, clock: clock(), hindrance: None })
+            Ok(Polled { first, clock: clock(), ..Polled::default() })
         };
         self.sessions().await?.reader.transact(find).await
     }

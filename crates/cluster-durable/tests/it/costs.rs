@@ -1,8 +1,10 @@
 //! What the store and the network are asked for.
 
+use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use cluster_durable::store::Store;
+use cluster_durable::store::{Group, Now, Polled, Position, Store, async_trait};
 use cluster_durable::{Durable, Entity, Settings, Turn};
 use cluster_manager::{Channel, HandlerError};
 use cluster_testkit::StoreFault;
@@ -11,7 +13,7 @@ use outside_tools::{first_of, sized};
 use crate::fleet::{Fleet, MS, S, Step, append, tell};
 use crate::load::{offer, probe};
 use crate::order::pair;
-use crate::wrapper::Abilities;
+use crate::wrapper::{Abilities, Intercept, Wrapper};
 
 #[test]
 fn a_request_with_its_own_id_for_a_cold_key_takes_two_calls() {
@@ -42,14 +44,56 @@ impl<const NUMBER: u16> Entity for Idle<NUMBER> {
     }
 }
 
-fn serve_idle<const NUMBER: u16>(fleet: &mut Fleet, store: &Arc<dyn Store>) {
+fn idle_group<const NUMBER: u16>(fleet: &mut Fleet, store: &Arc<dyn Store>) -> Durable<Idle<NUMBER>> {
     let cluster = fleet.world.cluster(0).clone();
-    let serve = async {
-        Durable::new(&cluster, &NUMBER.to_string(), 4)?
-            .serve(Idle::<NUMBER>, Arc::clone(store), Settings::default())
-            .await
+    fleet.world.block_on(async {
+        let group = Durable::new(&cluster, &NUMBER.to_string(), 4).unwrap();
+        group.serve(Idle::<NUMBER>, Arc::clone(store), Settings::default()).await.unwrap();
+        group
+    })
+}
+
+fn serve_idle<const NUMBER: u16>(fleet: &mut Fleet, store: &Arc<dyn Store>) {
+    idle_group::<NUMBER>(fleet, store);
+}
+
+/// A store that reports this as its number of calls at once.
+struct Telling<S>(S, Option<usize>);
+
+#[async_trait]
+impl<S: Store> Intercept for Telling<S> {
+    fn inner(&self) -> &dyn Store {
+        &self.0
+    }
+
+    async fn poll(&self, after: &[(Group, Position)], now: Now) -> io::Result<Polled> {
+        let mut polled = self.0.poll(after, now).await?;
+        polled.calls_at_once = self.1;
+        Ok(polled)
+    }
+}
+
+/// The median time of requests for two groups, whose look-ups and commits keep their one connection busy.
+fn median_on_one_connection(calls_at_once: Option<usize>) -> Duration {
+    let mut fleet = Fleet::without_servers(4, 10 * MS, Abilities::All);
+    let store: Arc<dyn Store> = Arc::new(Wrapper(Telling(fleet.store.pool(1), calls_at_once)));
+    let even = idle_group::<0>(&mut fleet, &store);
+    let odd = idle_group::<1>(&mut fleet, &store);
+    fleet.world.run_for(20 * S);
+    let ask = async |number: u32| match number % 2 {
+        0 => even.ask_with_id(&number.to_string(), Some("id"), (), 5 * S).await,
+        _ => odd.ask_with_id(&number.to_string(), Some("id"), (), 5 * S).await,
     };
-    fleet.world.block_on(serve).unwrap();
+    let outcomes = fleet.world.block_on(offer(300, 2, ask));
+    assert!(outcomes.slowest() < S);
+    outcomes.median()
+}
+
+#[test]
+fn a_request_joins_the_batch_that_waits_for_a_connection() {
+    // Otherwise its look-up and its commit each wait for the call of that batch, and then for their own turn.
+    let [queued, gathered_late] = [None, Some(1)].map(median_on_one_connection);
+    assert!(gathered_late < queued * 3 / 4, "{gathered_late:?} and {queued:?}");
 }
 
 #[test]

@@ -23,6 +23,7 @@ use super::hints::Hints;
 use super::timer_bounds::TimerBounds;
 use crate::owner::admission::batch_size::{BatchSizer, Size};
 use crate::owner::context::GroupContext;
+use crate::owner::database::call_slots::CallSlot;
 use crate::owner::health::monitor::Problem;
 use crate::owner::shard::journal::Conflict;
 use crate::owner::shard::loaded::LoadedShard;
@@ -103,12 +104,15 @@ impl CommitWriter {
     pub(crate) async fn run(mut self) {
         let mut is_failed_next = false;
         loop {
+            if self.failed.is_empty() {
+                self.group.commit_queue.until_dirty().await;
+            }
+            let slot = self.group.database.call_slot().await;
             // Failed and new batches alternate, so that neither kind starves the other.
             is_failed_next ^= true;
             let first = if is_failed_next { self.failed.pop_front() } else { None };
-            match first.or_else(|| self.new_batch()).or_else(|| self.failed.pop_front()) {
-                Some(batch) => self.send(batch).await,
-                None => self.group.commit_queue.until_dirty().await,
+            if let Some(batch) = first.or_else(|| self.new_batch()).or_else(|| self.failed.pop_front()) {
+                self.send(batch, slot).await;
             }
         }
     }
@@ -128,7 +132,7 @@ impl CommitWriter {
         Some(Batch { shards, failures: 0, successes: self.successes })
     }
 
-    async fn send(&mut self, mut batch: Batch) {
+    async fn send(&mut self, mut batch: Batch, slot: CallSlot) {
         batch.shards.retain(|pending| pending.loaded.is_open());
         if batch.shards.is_empty() {
             return;
@@ -138,6 +142,7 @@ impl CommitWriter {
         let items = batch.shards.iter().map(|pending| pending.size.items).sum();
         let began = Instant::now();
         let outcome = self.group.database.commit(&commits).await;
+        drop(slot);
         let took = began.elapsed();
         match outcome {
             Ok(heads) => {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use cluster_manager::types::sync::Mutex;
 use tokio::time::Instant;
 
+use super::call_slots::CallSlots;
 use crate::store::calls::{bounded, check_count};
 use crate::store::{Group, Now, Polled, Position, Store};
 
@@ -21,11 +22,13 @@ const STEP_HIDDEN_MAX: u64 = 5_000;
 pub(crate) struct ClockSync {
     store: Arc<dyn Store>,
     clock: Mutex<StoreClock>,
+    /// The polls also tell their number.
+    pub(super) call_slots: CallSlots,
 }
 
 impl ClockSync {
     pub(crate) fn new(store: Arc<dyn Store>) -> Arc<Self> {
-        Arc::new(Self { store, clock: Mutex::default() })
+        Arc::new(Self { store, clock: Mutex::default(), call_slots: CallSlots::default() })
     }
 
     pub(crate) const fn store(&self) -> &Arc<dyn Store> {
@@ -43,6 +46,9 @@ impl ClockSync {
         let polled = bounded(self.store.poll(after, now)).await?;
         if let Some(unix_ms) = polled.clock {
             self.clock.lock().handle_sample(sent, Instant::now(), unix_ms);
+        }
+        if let Some(count) = polled.calls_at_once {
+            self.call_slots.learn(count);
         }
         check_count(&polled.first, after.len()).map(|()| polled)
     }

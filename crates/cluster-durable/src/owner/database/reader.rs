@@ -99,6 +99,12 @@ struct State {
     sizer: BatchSizer,
 }
 
+impl State {
+    fn has_new(&self) -> bool {
+        self.outage.is_none() && !self.waiting.is_empty()
+    }
+}
+
 /// The look-ups of one turn, which always stay in the same batch.
 struct Entry {
     key: String,
@@ -194,9 +200,13 @@ impl Reader {
     async fn work(&self, lane: Lane) {
         let mut failures = 0;
         loop {
+            // Retries have been gathered already.
+            let may_grow = lane == Lane::New && self.state.lock().has_new();
+            let slot = if may_grow { Some(self.database.call_slot().await) } else { None };
             let limit = self.state.lock().sizer.limit();
             let next = if lane == Lane::New { self.next_new(limit) } else { self.next_retry(limit) };
             let Some(batch) = next else {
+                drop(slot);
                 self.wake[lane as usize].notified().await;
                 // Requests that have arrived already join the batch.
                 requeue().await;
@@ -204,7 +214,9 @@ impl Reader {
             };
             let weight = batch.entries.iter().map(|entry| entry.size).sum();
             let began = Instant::now();
-            match self.call(&batch).await {
+            let outcome = self.call(&batch).await;
+            drop(slot);
+            match outcome {
                 Ok(found) => {
                     let size = Size { weight, items: batch.entries.len() };
                     self.state.lock().sizer.handle_success(size, began.elapsed(), weight >= limit / 2);

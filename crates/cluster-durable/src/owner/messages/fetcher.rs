@@ -37,9 +37,13 @@ pub(crate) async fn run(group: Arc<GroupContext>) {
     let mut next_read_at = Instant::now();
     let mut failures = 0;
     loop {
+        group.scheduler.until_read_is_wanted().await;
+        let slot = database.call_slot().await;
         // A call takes an eighth of a second's rows at most, so that new messages have their turn several times a
         // second.
-        let mut read = group.scheduler.next_read(sizer.limit().min(rate as usize / 8).max(1), || database.time()).await;
+        let rows = sizer.limit().min(rate as usize / 8).max(1);
+        let time = database.time();
+        let Some(mut read) = group.scheduler.lock().next_read(rows, time) else { continue };
         for scan in &mut read.scans.scans {
             scan.bytes_max = Some(scan.limit as usize * DEFAULT_MESSAGE_LEN_MAX);
         }
@@ -47,7 +51,9 @@ pub(crate) async fn run(group: Arc<GroupContext>) {
         let began = Instant::now();
         // The count of successful calls lets the scheduler tell a bad row from an outage.
         let answers = database.answers();
-        match database.due(&Vec::from_iter(known), &read.scans).await {
+        let outcome = database.due(&Vec::from_iter(known), &read.scans).await;
+        drop(slot);
+        match outcome {
             Ok(pages) => {
                 let rows: usize = pages.iter().flatten().map(|page| page.messages.len()).sum();
                 let size = read.size(rows);

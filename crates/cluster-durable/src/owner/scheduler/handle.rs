@@ -15,7 +15,7 @@ use cluster_manager::types::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Read, Run, Scheduler, Term, Ticket, Time};
+use super::{Run, Scheduler, Term, Ticket};
 
 /// How late the messages are that the polls have found.
 #[derive(Clone, Copy, Default)]
@@ -97,13 +97,16 @@ impl SchedulerHandle {
         result
     }
 
-    pub(crate) async fn next_read(&self, rows: usize, time: impl Fn() -> Time) -> Read {
+    /// Waits until `Scheduler::next_read` is likely to have a read.
+    pub(crate) async fn until_read_is_wanted(&self) {
         let attempt = || {
-            let time = time();
-            let mut scheduler = self.lock();
-            scheduler.next_read(rows, time).ok_or_else(|| scheduler.next_read_at(time.instant))
+            let now = Instant::now();
+            match self.lock().next_read_at(now) {
+                Some(at) if at <= now => Ok(()),
+                later => Err(later),
+            }
         };
-        wait_for(&self.may_read, attempt).await
+        wait_for(&self.may_read, attempt).await;
     }
 
     pub(crate) async fn next_run(&self) -> Run {

@@ -139,7 +139,9 @@ impl Sources {
 
     /// When [`take`](Self::take) has a batch, unless another event comes first.
     pub(super) fn next_at(&self, now: Instant, may_read: impl Fn(Kind) -> bool) -> Option<Instant> {
-        if self.queues.iter().filter_map(VecDeque::front).any(|source| may_read(source.kind)) {
+        // Only `take` begins a rest.
+        if !self.tired.is_empty() || self.queues.iter().filter_map(VecDeque::front).any(|source| may_read(source.kind))
+        {
             return Some(now);
         }
         self.delayed.iter().filter(|(_, source)| may_read(source.kind)).map(|(at, _)| *at).min()

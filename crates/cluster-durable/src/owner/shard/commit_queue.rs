@@ -100,6 +100,8 @@ impl CommitQueue {
     }
 
     pub(crate) async fn until_dirty(&self) {
-        self.wake.notified().await;
+        while self.dirty.lock().is_empty() {
+            self.wake.notified().await;
+        }
     }
 }

@@ -21,6 +21,10 @@ impl Bulkhead {
         self.ordinary.acquire().await.expect("nobody closes it")
     }
 
+    pub(super) fn ordinary_calls_max(&self) -> usize {
+        CONNECTIONS - usize::from(self.has_heartbeats.load(Ordering::Relaxed))
+    }
+
     /// Takes one permit from the ordinary calls for good. If all are in use, the next heartbeat tries again.
     pub(super) fn reserve_for_heartbeats(&self) {
         if !self.has_heartbeats.load(Ordering::Relaxed) && self.ordinary.forget_permits(1) == 1 {
