@@ -2,6 +2,7 @@
 //! match.
 
 mod findings;
+mod metadata;
 pub mod pairs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -194,7 +195,9 @@ fn beyond(states: &States, mut sees: Vec<PeerView>) -> Vec<PeerView> {
 /// Asks every member, this agent included.
 pub(crate) async fn examine(cluster: &Cluster, audience: Audience) -> Examination {
     let started = tokio::time::Instant::now();
-    let (live, others): (Vec<_>, Vec<_>) = cluster.members().into_iter().partition(|member| member.state.is_live());
+    let members = cluster.members();
+    let misplacing = metadata::findings(&members);
+    let (live, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|member| member.state.is_live());
     let states: States =
         live.iter().chain(&others).map(|member| (member.node.to_string(), member.state.to_string())).collect();
     let asked = live.into_iter().map(|member| ask(cluster, member.node, &states, audience));
@@ -211,13 +214,15 @@ pub(crate) async fn examine(cluster: &Cluster, audience: Audience) -> Examinatio
     }));
     examinees.sort_by(|a, b| a.node.cmp(&b.node));
     let agents: Vec<Agent> = examinees.iter().filter_map(Agent::of).collect();
+    let mut findings = [findings::of(&examinees, &states), misplacing].concat();
+    findings.sort_by_key(|finding| finding.level);
     Examination {
         asked: examinees.len(),
         answered: agents.len(),
         took_ms: millis(started.elapsed()),
         agents,
         pairs: Vec::new(),
-        findings: findings::of(&examinees, &states),
+        findings,
         states,
     }
 }

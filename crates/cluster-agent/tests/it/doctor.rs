@@ -108,3 +108,14 @@ fn names_that_differ_only_in_case_are_pointed_out() {
     assert!(told.contains("DB1, db1: these names differ only in letter case"), "{told}");
     assert_eq!(told.matches("letter case").count(), 1, "{told}");
 }
+
+#[test]
+fn a_doctor_reports_a_shared_place_and_a_missing_zone() {
+    let site = Site::new("prod");
+    let first = site.agent("n1", &["--admin", "127.0.0.1:0", "--meta", "place=basel", "--zone", "north"]);
+    let _second = site.agent("n2", &["--join", &first.bind, "--meta", "place=basel"]);
+    let doctor = || cluster(&["doctor", "--admin", first.admin.as_deref().unwrap()]);
+    within(TIMEOUT, || has(text(&doctor().stdout), "PROBLEM  n1, n2: they all claim the place \"basel\""));
+    has(text(&doctor().stdout), "note     n2: it has no zone, unlike n1").unwrap();
+    assert_eq!(doctor().status.code(), Some(1));
+}
