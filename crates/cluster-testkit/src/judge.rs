@@ -6,6 +6,7 @@
 
 mod checks;
 mod deliveries;
+mod down_members;
 mod expiry;
 mod finding;
 mod history;
@@ -14,7 +15,6 @@ mod locks;
 mod merges;
 mod oracle;
 mod packets;
-mod placements;
 mod reach;
 mod span;
 mod truth;

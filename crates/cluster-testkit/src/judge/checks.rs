@@ -14,7 +14,7 @@ use super::packets::Packets;
 use super::reach::Reach;
 use super::truth::Truth;
 use super::verdicts::Verdicts;
-use super::{deliveries, merges, placements, views};
+use super::{deliveries, down_members, merges, views};
 use crate::bounds::SPAN_MAX;
 use crate::scenario::{Act, Expect, Scenario};
 use crate::world::{Reported, World};
@@ -80,7 +80,7 @@ pub(crate) fn check(
     deliveries::check(scenario, &truth, stage, &mut findings);
     views::check(&truth, stage, &mut findings);
     if checkers == Checkers::OracleAndJudge {
-        placements::check(scenario, &truth, stage, &mut findings);
+        down_members::check(scenario, &truth, stage, &mut findings);
     }
     Locks::of(scenario).check(&truth, &reports, &mut findings);
     findings.only_who_leaves_has_left(&truth, &story, &reports);

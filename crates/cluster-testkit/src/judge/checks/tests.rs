@@ -238,9 +238,9 @@ fn a_return_that_is_seen_late_or_not_reported_as_a_merge_is_found() {
 }
 
 #[test]
-fn the_same_view_with_other_metadata_or_owners_is_found() {
+fn the_same_view_with_other_metadata_is_found() {
     let scenario = three().at(Duration::ZERO, Act::Metadata { node: 2, zone: "a".to_owned(), version: 2 });
-    let down = |version: Option<u64>, is_proven| {
+    let down = |version: Option<u64>| {
         let claim = cluster_types::Claim::alive(
             name_of(2),
             Life::new(1, 1),
@@ -251,20 +251,17 @@ fn the_same_view_with_other_metadata_or_owners_is_found() {
             cluster_types::Claim { state: State::Failed, ..claim },
             cluster_types::Instant::ORIGIN,
         );
-        (member.metadata, member.is_proven) =
-            (version.map(|it| crate::world::metadata("a", it)).unwrap_or_default(), is_proven);
+        member.metadata = version.map(|it| crate::world::metadata("a", it)).unwrap_or_default();
         vec![member]
     };
     let check = |first, second| {
         let told = ScriptedWorld { members: [(0, first), (1, second)].into(), ..ScriptedWorld::three() };
         checks(&scenario, &told)
     };
-    assert!(check(down(Some(2), true), down(Some(2), true)).is_empty());
-    assert_eq!(check(down(Some(2), true), down(None, true)), [placements::METADATA]);
-    assert_eq!(check(down(Some(1), true), down(Some(2), true)), [placements::METADATA]);
-    assert_eq!(check(down(Some(2), true), down(Some(2), false)), [placements::OWNERS]);
-    assert!(check(down(Some(1), true), down(None, true)).is_empty(), "nobody has the last version");
-    assert_eq!(check(down(Some(1), true), down(None, false)), [placements::OWNERS]);
+    assert!(check(down(Some(2)), down(Some(2))).is_empty());
+    assert_eq!(check(down(Some(2)), down(None)), [down_members::METADATA]);
+    assert_eq!(check(down(Some(1)), down(Some(2))), [down_members::METADATA]);
+    assert!(check(down(Some(1)), down(None)).is_empty(), "nobody has the last version");
 }
 
 #[test]

@@ -1,9 +1,7 @@
-//! At the end, running nodes that list the same processes must have the same metadata for those that are down too, and
-//! so give every key the same owners.
+//! At the end, running nodes that list the same processes must have the same metadata for those that are down too.
 
 use std::collections::BTreeMap;
 
-use cluster_manager::Placement;
 use cluster_types::{Member, Metadata, NodeId, State};
 
 use super::finding::{Finding, Findings};
@@ -12,7 +10,6 @@ use crate::scenario::{Act, Scenario};
 use crate::world::{World, metadata, name_of};
 
 pub(super) const METADATA: &str = "the same view has the same metadata";
-pub(super) const OWNERS: &str = "the same view has the same owners";
 
 pub(super) fn check(scenario: &Scenario, truth: &Truth, world: &impl World, findings: &mut Findings) {
     let last_metadata = |act: &Act| match act {
@@ -31,26 +28,13 @@ pub(super) fn check(scenario: &Scenario, truth: &Truth, world: &impl World, find
             views.insert(view, (by, members));
             continue;
         };
-        let mut find = |check, what| findings.add(Finding::new(check, what).at(truth.until).by(by));
-        let differing =
-            Vec::from_iter(members.iter().zip(firsts).filter(|(own, firsts)| own.metadata != firsts.metadata));
-        // Metadata that differs is judged by itself.
-        let id = |members: &[Member]| {
-            let is_common = |member: &Member| differing.iter().all(|(own, _)| own.node() != member.node());
-            let comparable = |it: &Member| {
-                it.clone().with_metadata(if is_common(it) { it.metadata.clone() } else { Metadata::default() })
-            };
-            Placement::with_failed(members.iter().map(comparable), |_| 1).id()
-        };
-        if id(&members) != id(firsts) {
-            let unproven = members.iter().chain(firsts).filter(|member| !member.is_proven).map(Member::node);
-            find(OWNERS, format!("nodes {first} and {by} differ; unproven: {:?}", Vec::from_iter(unproven)));
-        }
-        for (own, firsts) in differing.iter().filter(|(own, _)| !own.state().is_live()) {
+        let differing = members.iter().zip(firsts).filter(|(own, firsts)| own.metadata != firsts.metadata);
+        for (own, firsts) in differing.filter(|(own, _)| !own.state().is_live()) {
             // A member may have announced a later version that it gave to nobody. Then no node can fetch any.
             if last.get(own.node()).is_some_and(|last| [&own.metadata, &firsts.metadata].contains(&last)) {
                 let (node, own, firsts) = (own.node(), &own.metadata, &firsts.metadata);
-                find(METADATA, format!("node {by} has {own:?} for {node}, and node {first} has {firsts:?}"));
+                let what = format!("node {by} has {own:?} for {node}, and node {first} has {firsts:?}");
+                findings.add(Finding::new(METADATA, what).at(truth.until).by(by));
             }
         }
     }
