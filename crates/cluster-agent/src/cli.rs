@@ -4,6 +4,7 @@ mod admin;
 mod durable;
 pub(crate) mod help;
 mod kv;
+mod layout;
 mod locks;
 mod members;
 mod pki;
@@ -22,6 +23,7 @@ use cluster_manager::NodeId;
 pub(crate) use admin::AdminArgs;
 pub(crate) use durable::{AskArgs, DurableCommand, KeysArgs, MendArgs, MessagesArgs, RetryArgs, StateArgs};
 pub(crate) use kv::{KvCommand, KvGetArgs, KvSetArgs};
+pub(crate) use layout::{ApplyArgs, CreateArgs, LayoutArgs, LayoutCommand, LayoutOutput};
 pub(crate) use locks::{LockArgs, RecoverArgs, RosterArgs};
 pub(crate) use members::{OwnerArgs, TargetsArgs, WatchArgs};
 pub(crate) use pki::PkiCommand;
@@ -123,6 +125,8 @@ pub(crate) enum Command {
     /// Show the groups, keys, states and messages of durable state, and repair them.
     #[command(subcommand)]
     Durable(DurableCommand),
+    /// Show, create and change the layout, which says what stores keep replicated data.
+    Layout(Box<LayoutArgs>),
     /// Change what an agent logs, until it stops.
     Log(LogArgs),
     /// Make an agent reload its private key, certificates and revocations now, as SIGHUP does.

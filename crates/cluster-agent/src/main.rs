@@ -71,6 +71,10 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Drain(args) => ask(args.admin.clone(), async |agent| client::drain(agent, args).await),
         Command::Undrain(args) => ask(args, client::undrain),
         Command::Durable(command) => ask(command.admin().clone(), async |agent| client::durable(agent, command).await),
+        Command::Layout(args) => {
+            let command = args.into_command();
+            ask(command.output().admin.clone(), async |agent| client::layout(agent, command).await)
+        }
         Command::Log(args) => ask(args.admin.clone(), async |agent| client::log(agent, args).await),
         Command::Reload(args) => ask(args, client::reload),
         Command::Leave(args) => ask(args.admin.clone(), async |agent| client::leave(agent, args).await),

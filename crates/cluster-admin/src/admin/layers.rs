@@ -1,4 +1,4 @@
-//! `/layers`: the routes that layers add for their groups of shards. Any node takes a request, and passes it to a member
+//! `/layers`: the routes that layers add for their groups of shards, or for the layout. Any node takes a request, and passes it to a member
 //! that has the layer, so an agent needs none of its code.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::{Extension, Json};
 use cluster_manager::cluster::traits::Messenger;
-use cluster_manager::layers::{Layer, LayerError, LayerRequest, Layers};
+use cluster_manager::layers::{Layer, LayerError, LayerRequest, Layers, STORE_KEY};
 use cluster_manager::{Channel, ChannelTaken, Cluster, Context, Fate, HandlerError, NodeId, Router, TypedRequest};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
@@ -36,6 +36,9 @@ const OPERATOR: &str = "operator";
 
 /// The field of a group's status that has the kinds of all problems of its node.
 const KINDS: &str = "node_problem_kinds";
+
+/// The layer of replicated data. Its servers are the stores.
+const REPLICAS: &str = "replicas";
 
 type Parameters = BTreeMap<String, String>;
 type Object = Map<String, Value>;
@@ -156,11 +159,15 @@ pub(super) struct LayerBody {
 }
 
 /// Any group if none is named. This node comes first.
-async fn servers(shared: &Shared, group: Option<&str>) -> Answer<Vec<NodeId>> {
+async fn servers(shared: &Shared, layer: &str, group: Option<&str>) -> Answer<Vec<NodeId>> {
     let Shared { cluster, .. } = shared;
     shared.check_links_run()?;
-    let groups = cluster.health().await.shards.into_iter().filter(|it| group.is_none_or(|name| it.name == name));
-    let servers = BTreeSet::from_iter(groups.flat_map(|group| group.members).map(|member| member.node));
+    let servers = if layer == REPLICAS {
+        BTreeSet::from_iter(cluster.announcements().scan(STORE_KEY).into_iter().map(|entry| entry.node))
+    } else {
+        let groups = cluster.health().await.shards.into_iter().filter(|it| group.is_none_or(|name| it.name == name));
+        groups.flat_map(|group| group.members).map(|member| member.node).collect()
+    };
     let mut servers = Vec::from_iter(servers);
     servers.sort_by_key(|node| node != cluster.node());
     Ok(servers)
@@ -179,7 +186,7 @@ pub(super) async fn status(
 ) -> Answer<Json<Vec<LayerStatus>>> {
     let Path(layer) = path.map_err(|error| wrong(error.body_text()))?;
     let (cluster, request) = (&shared.cluster, &AskStatus(layer));
-    let mut servers = servers(&shared, None).await?;
+    let mut servers = servers(&shared, &request.0, None).await?;
     if servers.is_empty() && why_unready(cluster).await.is_some() {
         servers.push(cluster.node().clone());
     }
@@ -228,7 +235,7 @@ async fn pass_on(
     operator: Option<String>,
 ) -> Answer<Json<Object>> {
     let group = request.parameters.remove("group").ok_or_else(|| wrong("the parameter `group` is missing"))?;
-    let servers = servers(shared, Some(&group)).await?;
+    let servers = servers(shared, &layer, Some(&group)).await?;
     if servers.is_empty()
         && let Some(problem) = why_unready(&shared.cluster).await
     {
@@ -246,7 +253,11 @@ async fn ask_in_turn(
 ) -> Answer<Json<Object>> {
     let AskLayer { layer, group, request } = &call;
     let timeout = if request.may_change { CHANGE_TIMEOUT } else { READ_TIMEOUT };
-    let absent = format!("no member serves a group {group:?} with the layer {layer:?}: see `cluster shards`");
+    let absent = if layer == REPLICAS && servers.is_empty() {
+        "no live member runs a store: start a program that calls `Replicas::store`, and see `cluster members`".into()
+    } else {
+        format!("no member serves a group {group:?} with the layer {layer:?}: see `cluster shards`")
+    };
     let mut refused = Refused::new(StatusCode::NOT_FOUND, absent);
     for node in servers {
         let reply = match operator.clone() {

@@ -22,7 +22,7 @@ pub(super) fn applied(command: clap::Command, mut args: Vec<OsString>) -> (clap:
     if asked.get_arguments().any(|arg| arg.get_id() == "bind") {
         warn_of_typos(asked);
     }
-    if !asked.has_subcommands() {
+    if !asked.is_subcommand_required_set() {
         args.splice(at..at, flags_for(asked, &args));
     }
     (command, args)

@@ -11,11 +11,11 @@ pub(crate) const GROUPS: [(&str, &[&str]); 9] = [
     ("send messages", &["send", "request", "broadcast"]),
     ("share data and follow changes", &["meta", "kv", "watch", "owner"]),
     ("use locks and manage voters", &["lock", "leaders", "roster", "recover"]),
-    ("operate shards and durable state", &["shards", "drain", "undrain", "durable"]),
+    ("operate shards and stored data", &["shards", "drain", "undrain", "durable", "layout"]),
     ("set up a shell and get help", &["completions", "man"]),
 ];
 
-const EXAMPLES: [(&str, &[&str]); 7] = [
+const EXAMPLES: [(&str, &[&str]); 8] = [
     ("agent", &["--token-file token --expect 1", "--token-file token --join 10.0.0.1 --expect 2"]),
     ("lock", &["backup -- ./backup.sh", "nightly --try --hold-at-least 5m -- ./report.sh"]),
     ("token", &["new > token", "issue keys --client alice --token-file token"]),
@@ -23,6 +23,7 @@ const EXAMPLES: [(&str, &[&str]); 7] = [
     ("members", &["--json", "--admin 127.0.0.1:7947"]),
     ("leave", &["--restart-within 30s"]),
     ("drain", &["--wait 1m"]),
+    ("layout", &["create a b c", "apply --add d --remove c --wait 1h", "apply --replace b", "abandon"]),
 ];
 
 pub(super) fn with_examples(whole: Command) -> Command {

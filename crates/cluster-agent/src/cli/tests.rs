@@ -46,7 +46,7 @@ fn help_says_everything() {
 
 #[test]
 fn only_the_long_help_of_a_nested_command_has_the_flags_for_an_identity() {
-    for [command, nested] in [["kv", "get"], ["durable", "keys"]] {
+    for [command, nested] in [["kv", "get"], ["durable", "keys"], ["layout", "apply"]] {
         let help =
             |flag| Cli::whole().try_get_matches_from(["cluster", command, nested, flag]).unwrap_err().to_string();
         assert_eq!(["-h", "--help"].map(|flag| help(flag).contains("--token-file")), [false, true], "{command}");
@@ -76,5 +76,8 @@ fn bad_arguments_are_named() {
     assert!(error(&["agent", "--discover", "consul:x"]).contains("use dns:NAME:PORT"));
     assert!(error(&["send", "b", "hi", "--admin", "127.0.0.1:1", "--timeout", "soon"]).contains("--timeout"));
     assert!(error(&["pki", "revoke", "dir"]).contains("<--name <NAME>|--client <NAME>>"));
+    assert!(error(&["layout", "apply"]).contains("--add <STORE>|--remove <STORE>"));
+    assert!(error(&["layout", "create", "a", "--from-members", "role=store"]).contains("cannot be used with"));
+    assert!(error(&["layout", "--admin", "./a", "abandon"]).contains("abandon"));
     assert!(error(&["demo", "--nodes", "2"]).contains("2 is not in 3..=64"));
 }

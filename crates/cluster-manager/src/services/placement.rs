@@ -12,6 +12,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
 
 use cluster_types::{NodeId, Seed};
 
@@ -40,6 +42,7 @@ pub struct Placement(Vec<Place>);
 /// let node: NodeId = "a".parse()?;
 /// let id = |weight| -> PlacementId { Placement::from_iter([(node.clone(), String::new(), weight)]).id() };
 /// assert!(id(1) == id(1) && id(1) != id(2));
+/// assert_eq!(id(1).to_string().parse(), Ok(id(1)));
 /// # Ok::<(), cluster_manager::IdError>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
@@ -48,6 +51,15 @@ pub struct PlacementId(u64);
 impl fmt::Display for PlacementId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
+    }
+}
+
+/// Reads the hexadecimal digits that it is displayed as.
+impl FromStr for PlacementId {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        u64::from_str_radix(text, 16).map(Self)
     }
 }
 

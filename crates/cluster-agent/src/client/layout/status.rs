@@ -1,0 +1,194 @@
+//! A layout and its stores as a table for people.
+
+use std::fmt;
+
+use cluster_admin::plain::plain;
+use serde::Deserialize;
+
+use crate::client::table::aligned;
+
+const NO_LAYOUT: &str = "there is no layout: create it with `cluster layout create`";
+
+#[derive(Deserialize)]
+pub(super) struct Status {
+    pub(super) layout: Option<Layout>,
+    stores: Vec<Store>,
+    waiting_for: Vec<String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Layout {
+    id: String,
+    pub(super) version: u64,
+    replicas: u8,
+    pub(super) phase: Phase,
+    pub(super) ring: Vec<Slot>,
+    pub(super) next_ring: Option<Vec<Slot>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Phase {
+    Stable,
+    Copying,
+    Switching,
+}
+
+/// A store in a ring.
+#[derive(PartialEq, Eq, Deserialize)]
+pub(super) struct Slot {
+    pub(super) name: String,
+    disk: String,
+    place: String,
+    pub(super) zone: String,
+    weight: u32,
+}
+
+/// A disk that is in a ring or runs, and what it announces.
+#[derive(Deserialize)]
+struct Store {
+    name: String,
+    disk: String,
+    in_ring: bool,
+    is_up: bool,
+    layout: Option<String>,
+    version: u64,
+    has_copied: bool,
+    is_deleting: bool,
+}
+
+impl fmt::Display for Phase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Stable => "stable",
+            Self::Copying => "copying",
+            Self::Switching => "switching",
+        })
+    }
+}
+
+impl Status {
+    pub(super) fn text(&self) -> String {
+        let mut text = match &self.layout {
+            Some(Layout { id, version, replicas, phase, .. }) => {
+                format!("version {version} is {phase}; replicas: {replicas}; id: {}\n", plain(id))
+            }
+            None => format!("{NO_LAYOUT}\n"),
+        };
+        let heading = ["STORE", "DISK", "ZONE", "PLACE", "WEIGHT", "RING", "STATE"].map(str::to_owned);
+        let rows = self.stores.iter().map(|store| store.cells(self.layout.as_ref()));
+        text.extend(aligned(&Vec::from_iter(std::iter::once(heading).chain(rows))));
+        text.extend(self.waiting_for.iter().map(|what| format!("waiting: {}\n", plain(what))));
+        text
+    }
+
+    /// Why the layout is not stable.
+    pub(super) fn obstacle(&self) -> String {
+        let Some(Layout { version, phase, .. }) = &self.layout else { return NO_LAYOUT.to_owned() };
+        let reasons = self.waiting_for.iter().map(|what| format!("; {}", plain(what)));
+        format!("version {version} is still {phase}{}", String::from_iter(reasons))
+    }
+}
+
+impl Store {
+    fn cells(&self, layout: Option<&Layout>) -> [String; 7] {
+        let next_ring = layout.and_then(|layout| layout.next_ring.as_ref());
+        let old = layout.and_then(|layout| layout.ring.iter().find(|slot| slot.disk == self.disk));
+        let new = next_ring.map_or(old, |ring| ring.iter().find(|slot| slot.disk == self.disk));
+        let cell = |read: fn(&Slot) -> String| match (old.map(read), new.map(read)) {
+            (Some(old), Some(new)) if old != new => format!("{old} -> {new}"),
+            (old, new) => old.or(new).unwrap_or_else(|| "-".into()),
+        };
+        let ring = match (old, new) {
+            (Some(_), Some(_)) => "in",
+            (Some(_), None) => "leaving",
+            (None, Some(_)) => "joining",
+            (None, None) => "out",
+        };
+        [
+            plain(&self.name),
+            plain(&self.disk),
+            cell(zone_of),
+            cell(|slot| plain(&slot.place)),
+            cell(|slot| slot.weight.to_string()),
+            ring.into(),
+            self.state(layout),
+        ]
+    }
+
+    fn state(&self, layout: Option<&Layout>) -> String {
+        match (layout, &self.layout) {
+            _ if !self.is_up => "down".into(),
+            (Some(layout), Some(id)) if *id != layout.id => format!("has the layout {}", plain(id)),
+            _ if self.is_deleting => "deleting".into(),
+            (Some(layout), _) if self.version < layout.version => format!("at version {}", self.version),
+            (Some(layout), _) if layout.phase == Phase::Copying && self.in_ring => {
+                if self.has_copied { "copied" } else { "copying" }.into()
+            }
+            _ => "up".into(),
+        }
+    }
+}
+
+/// The ring that a change would lead to.
+pub(super) fn ring_table(ring: &[Slot]) -> String {
+    let heading = ["STORE", "DISK", "ZONE", "PLACE", "WEIGHT"].map(str::to_owned);
+    let cells = |slot: &Slot| {
+        [plain(&slot.name), plain(&slot.disk), zone_of(slot), plain(&slot.place), slot.weight.to_string()]
+    };
+    aligned(&Vec::from_iter(std::iter::once(heading).chain(ring.iter().map(cells)))).concat()
+}
+
+fn zone_of(slot: &Slot) -> String {
+    if slot.zone.is_empty() { "-".into() } else { plain(&slot.zone) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn slot(name: &str, disk: &str, weight: u32) -> Value {
+        json!({ "name": name, "disk": disk, "place": name, "zone": "", "weight": weight })
+    }
+
+    fn store(name: &str, disk: &str, changes: &Value) -> Value {
+        let mut store = json!({
+            "name": name, "disk": disk, "in_ring": true, "is_up": true, "layout": "1d", "version": 5,
+            "has_copied": false, "is_deleting": false,
+        });
+        store.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        store
+    }
+
+    #[test]
+    fn each_disk_has_a_line_with_its_part_in_the_change() {
+        let status = json!({
+            "layout": {
+                "id": "1d", "version": 5, "replicas": 3, "phase": "copying",
+                "ring": [slot("a", "a1", 1), slot("b", "b1", 1), slot("c", "c1", 1)],
+                "next_ring": [slot("a", "a1", 2), slot("b", "b2", 1), slot("c", "c1", 1)],
+            },
+            "stores": [
+                store("a", "a1", &json!({ "has_copied": true })),
+                store("b", "b1", &json!({ "is_up": false })),
+                store("b", "b2", &json!({ "in_ring": false, "version": 4 })),
+                store("c", "c1", &json!({})),
+                store("x", "x1", &json!({ "in_ring": false, "layout": "2e" })),
+            ],
+            "waiting_for": ["c has not copied"],
+        });
+        let expected = "\
+version 5 is copying; replicas: 3; id: 1d
+STORE  DISK  ZONE  PLACE  WEIGHT  RING     STATE
+a      a1    -     a      1 -> 2  in       copied
+b      b1    -     b      1       leaving  down
+b      b2    -     b      1       joining  at version 4
+c      c1    -     c      1       in       copying
+x      x1    -     -      -       out      has the layout 2e
+waiting: c has not copied
+";
+        assert_eq!(Status::deserialize(status).unwrap().text(), expected);
+    }
+}
