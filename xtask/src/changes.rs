@@ -31,6 +31,7 @@ const READ_BY: &[(&str, &[&str])] = &[
     ("docs/guide/", &["guide"]),
     ("docs/guide/fencing-sql.md", &["counter"]),
     ("docs/guide/grpc.md", &["cluster-grpc"]),
+    ("docs/guide/replication.md", &["cluster-agent"]),
     ("docs/operations/", &["cluster-agent", "guide"]),
     ("docs/operations/durable-services.md", &["cluster-durable", "wallet"]),
     ("docs/reference/", &["cluster-agent", "guide"]),
@@ -44,8 +45,11 @@ const READ_BY: &[(&str, &[&str])] = &[
 
 /// Packages whose programs are started by the tests of one that does not depend on them, and those tests as a filter of
 /// nextest. The wallet's programs include those of durable state.
-pub(crate) const STARTED_BY: [(&str, &str); 1] =
-    [("wallet", "package(=cluster-agent) & (binary(=manual) | test(/^(durable|released)::/))")];
+pub(crate) const STARTED_BY: [(&str, &str); 3] = [
+    ("wallet", "package(=cluster-agent) & (binary(=manual) | test(/^(durable|released)::/))"),
+    ("replicated_store", "package(=cluster-agent) & binary(=manual)"),
+    ("cluster-agent", "package(=replicated_store)"),
+];
 
 /// A change to one of these can affect every package.
 const SHARED: [&str; 7] =

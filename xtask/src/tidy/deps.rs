@@ -55,6 +55,7 @@ const EDGES: [(&str, &[&str]); 36] = [
     ),
     ("raft_rs", &["cluster-manager"]),
     ("replicated_cache", &["cluster-manager"]),
+    ("replicated_store", &["cluster-manager", "cluster-admin", "cluster-replicas"]),
     ("systems", &["cluster-manager"]),
     ("traces", &["cluster-manager"]),
     ("guide", &[]),

@@ -35,7 +35,7 @@ pub(crate) fn can_run(blocks: &[Block]) -> bool {
         return false;
     }
     let uses = |name: &str| blocks.iter().any(|block| block.script.split([' ', '\n', '(']).any(|word| word == name));
-    for program in ["cluster-durable", "wallet", "wallet-service"] {
+    for program in ["cluster-durable", "replicated_store", "wallet", "wallet-service"] {
         if uses(program) && !programs().join(program).exists() {
             report_missing(&format!("{program}, which `cargo xtask test` builds"));
             return false;
