@@ -156,44 +156,6 @@ pub enum JoinError {
     },
 }
 
-/// Why a node cannot say who owns a key of stored data. Reject the operation, and keep all data.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum PlacementError {
-    /// The node does not know its cluster yet: see [`ready`](crate::Cluster::ready).
-    #[error("this node cannot place keys before it has joined its cluster")]
-    Joining,
-    /// Neither the node nor those that it reaches have heard of these members since they started.
-    #[error(
-        "this node cannot place keys until it hears of the members in its state file ({}): start or reconnect them, or run `cluster forget` here for each that will not return",
-        some_names(.members)
-    )]
-    #[non_exhaustive]
-    Unheard {
-        /// Their names.
-        members: Vec<NodeId>,
-    },
-}
-
-fn some_names(members: &[NodeId]) -> String {
-    let (named, more) = members.split_at(members.len().min(8));
-    let named = Vec::from_iter(named.iter().map(NodeId::as_str)).join(", ");
-    if more.is_empty() { named } else { format!("{named} and {} more", more.len()) }
-}
-
-impl Blamed for PlacementError {
-    fn blame(&self) -> Blame {
-        Blame::EnvironmentFailed
-    }
-}
-
-/// A handler that finds no placement has done nothing yet.
-impl From<PlacementError> for HandlerError {
-    fn from(error: PlacementError) -> Self {
-        Self::rejected(error.to_string())
-    }
-}
-
 /// Why a member was not reached.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

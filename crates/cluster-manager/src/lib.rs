@@ -60,7 +60,7 @@ pub use discovery::{Discovery, DiscoveryError, DiscoveryStatus, FileDiscovery, F
 pub use driver::standing::Standing;
 #[doc(hidden)]
 pub use engine::Engine;
-pub use error::{JoinError, MessageError, PlacementError, StartError};
+pub use error::{JoinError, MessageError, StartError};
 #[doc(inline)]
 pub use explain::{ExplainError, Explanation, LinkReport};
 #[doc(inline)]

@@ -168,8 +168,6 @@ impl ProblemKind {
     pub const DETOUR: Self = Self("detour");
     /// A watch of keys cannot catch up, because this node is out of touch.
     pub const KEYS_AWAITED: Self = Self("keys_awaited");
-    /// Stored data cannot be placed, because members in the state file have not been heard of since the start.
-    pub const MEMBERS_UNHEARD: Self = Self("members_unheard");
     /// Some members' keys do not fit.
     pub const KEYS_NO_ROOM: Self = Self("keys_no_room");
     /// Some members' keys cannot be verified.

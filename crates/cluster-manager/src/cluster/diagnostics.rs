@@ -237,7 +237,6 @@ impl Cluster {
             data_links_down: self.0.peers.links_down(),
             keys: self.0.keys.status(),
             are_keys_awaited: self.0.keys.is_awaited(),
-            members_unheard: self.0.peer_cache.absentees().missed(&self.0.registry),
             shards: crate::services::shards::groups(&self.0.leading),
             shard_stats: self.0.leading.servers.stats(),
             names_led: self.0.leading.names_led(),

@@ -6,13 +6,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use cluster_gossip::MemberTable;
-use cluster_types::{Delivery, Event, Member, NodeId, State};
+use cluster_types::{Delivery, Event, Member, NodeId};
 use futures_util::stream::{self, Stream};
 
 use super::member_changes::{MemberChange, MemberChanges};
 use super::seats::{by_place, placement_of};
 use super::{Cluster, Events, MemberInfo};
-use crate::error::PlacementError;
 use crate::joining::first_join::FirstJoin;
 use crate::services::placement::Placement;
 
@@ -21,8 +20,7 @@ use crate::services::placement::Placement;
 pub enum Change {
     /// A member has appeared, or is back as another process.
     Up(MemberInfo),
-    /// Its address, metadata or features have changed. In a watch [with failed members](Watch::with_failed), it may also
-    /// have failed or recovered.
+    /// Its address, metadata or features have changed.
     Updated(MemberInfo),
     /// It has failed or left, or no longer matches the filter. This is its last known description.
     Down(MemberInfo),
@@ -40,10 +38,9 @@ impl Change {
 
 type Filter = Box<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
 
-/// Until its own metadata arrives, a restarted member has that of its former process. That of a member that has failed
-/// may never arrive, so it counts with what is known, as it does in a placement.
+/// Until its own metadata arrives, a restarted member has that of its former process.
 fn by_own_metadata(filter: impl Fn(&MemberInfo) -> bool + Send + Sync + 'static) -> Filter {
-    Box::new(move |member| (member.metadata_arrived || member.state == State::Failed) && filter(member))
+    Box::new(move |member| member.metadata_arrived && filter(member))
 }
 
 /// The members that are there, and the changes not yet delivered.
@@ -102,7 +99,6 @@ pub struct Watch {
     /// `None` in a watch that plays a list.
     changes: Option<MemberChanges>,
     filter: Filter,
-    has_failed_members: bool,
     /// If set, no change is reported while this join is pending, because a reader would find the placement empty.
     first_join: Option<Arc<FirstJoin>>,
     set: LiveSet,
@@ -116,14 +112,7 @@ impl std::fmt::Debug for Watch {
 
 impl Watch {
     fn new(changes: Option<MemberChanges>, filter: Filter) -> Self {
-        Self { changes, filter, has_failed_members: false, first_join: None, set: LiveSet::default() }
-    }
-
-    /// Keeps a failed member until it is forgotten or reaped, as [`Placement::with_failed`] does. Call this before the
-    /// first read.
-    pub fn with_failed(mut self) -> Self {
-        self.has_failed_members = true;
-        self
+        Self { changes, filter, first_join: None, set: LiveSet::default() }
     }
 
     /// A watch for a test, which returns these changes and then ends. From the start, its [`members`](Self::members)
@@ -175,18 +164,9 @@ impl Watch {
         self.set.members()
     }
 
-    pub(super) fn has(&self, node: &NodeId) -> bool {
-        self.set.there.contains_key(node)
-    }
-
     fn look_at(&mut self, member: &Member) {
         let now = MemberInfo::of(member);
-        let is_present = if self.has_failed_members { now.keeps_its_keys() } else { now.state.keeps_its_place() };
-        // The former process stands for it until then, so that its keys do not move away and back.
-        if self.has_failed_members && is_present && !now.metadata_arrived && now.state != State::Failed {
-            return;
-        }
-        if is_present && (self.filter)(&now) {
+        if now.state.keeps_its_place() && (self.filter)(&now) {
             self.set.see(now);
         } else {
             self.set.lose(&now.node);
@@ -197,7 +177,6 @@ impl Watch {
 /// Suspicion and incarnation do not matter to the application.
 fn is_equivalent(a: &MemberInfo, b: &MemberInfo) -> bool {
     (a.addr, &a.metadata, a.metadata_arrived, &a.features) == (b.addr, &b.metadata, b.metadata_arrived, &b.features)
-        && (a.state == State::Failed) == (b.state == State::Failed)
 }
 
 /// # Following members
@@ -292,6 +271,8 @@ impl Cluster {
     /// know the same members agree. A node that other members only tell of owns no key until there is proof of it.
     /// Keep weights small: a lookup takes time in proportion to their sum.
     ///
+    /// Keys move without their data, so this suits caches. For stored data, use the crate `cluster-replicas`.
+    ///
     /// No key has an owner while this node's first join is pending. A node that has nobody to join is a cluster of its own.
     ///
     /// A restarted member keeps its keys, by the metadata of its former process, until its own has arrived.
@@ -300,16 +281,6 @@ impl Cluster {
         let members = if self.0.first_join.is_pending() { Vec::new() } else { self.members() };
         placement_of(by_place(members), weight)
     }
-
-    /// As [`placement`](Self::placement), but a failed member keeps its keys until it is [forgotten](Self::forget) or
-    /// reaped. Use it for stored data: see [`Placement::with_failed`].
-    ///
-    /// # Errors
-    /// This node is joining, or has not heard of all members in its [state file](crate::ClusterBuilder::state) since it
-    /// started. It would give their keys to others.
-    pub fn placement_with_failed(&self, weight: impl Fn(&MemberInfo) -> u32) -> Result<Placement, PlacementError> {
-        Ok(Placement::with_failed(self.all_members()?.iter().map(|member| self.info(member)), weight))
-    }
 }
 
 #[cfg(test)]
@@ -317,7 +288,7 @@ mod tests {
     use super::*;
     use cluster_gossip::SharedNodeRegistry;
     use cluster_gossip::registry::Statement;
-    use cluster_types::{Claim, Facts, Incarnation, Instant, Life, Metadata};
+    use cluster_types::{Claim, Facts, Incarnation, Instant, Life, Metadata, State};
     use futures_util::FutureExt;
 
     /// A registry that hears of members, and a watch of those whose role is not "spare".
@@ -412,20 +383,6 @@ mod tests {
             assert_eq!(scene.changes(), then, "{role}");
             assert!(scene.watch.members().all(|member| member.metadata.value("role") == Some(role)));
         }
-    }
-
-    #[test]
-    fn a_watch_with_failed_members_keeps_one_that_restarts() {
-        let mut scene = Scene::new();
-        scene.watch.has_failed_members = true;
-        scene.hear("a", 1, State::Alive, "store");
-        assert_eq!(scene.changes(), "a up");
-        scene.hear("a", 1, State::Failed, "store");
-        let back = scene.claim("a", 2, State::Alive);
-        scene.registry.apply(Instant::ORIGIN, Statement::about(back, Instant::ORIGIN, None));
-        assert_eq!((scene.changes(), scene.watch.members().count()), ("a updated".into(), 1));
-        scene.hear("a", 2, State::Alive, "store");
-        assert_eq!(scene.changes(), "a down, a up");
     }
 
     /// Even if so much happens that events are lost, the outcome is reported.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_gossip::{ForgetError, MemberTable};
+use cluster_gossip::ForgetError;
 use cluster_pool::LinkClass;
 use cluster_types::{Claim, Features, Incarnation, Instant, Life, Member, Metadata, NodeId, State};
 use tokio::sync::oneshot;
@@ -11,7 +11,6 @@ use tokio::sync::oneshot;
 use super::Cluster;
 use crate::driver::Command;
 use crate::engine::reported_features;
-use crate::error::PlacementError;
 
 /// One member, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,11 +82,6 @@ impl MemberInfo {
             is_proven: member.is_proven,
         }
     }
-
-    /// Whether it counts in a placement with failed members.
-    pub(super) fn keeps_its_keys(&self) -> bool {
-        self.is_proven && self.state != State::Left
-    }
 }
 
 /// # The member list
@@ -122,23 +116,6 @@ impl Cluster {
     #[must_use]
     pub fn features_on(&self) -> Features {
         self.0.registry.snapshot().features_on()
-    }
-
-    /// The members, unless this node knows that it lacks some.
-    pub(super) fn all_members(&self) -> Result<MemberTable, PlacementError> {
-        if self.0.first_join.is_pending() {
-            return Err(PlacementError::Joining);
-        }
-        let absentees = self.0.peer_cache.absentees();
-        let (members, unheard) = absentees.unheard(&self.0.registry);
-        if unheard.is_empty() {
-            return Ok(members);
-        }
-        let error = PlacementError::Unheard { members: unheard };
-        if absentees.note_missed() {
-            tracing::warn!("{error}");
-        }
-        Err(error)
     }
 
     /// Forgets a member that has failed or left and will not return, before its time. This node is then no

@@ -33,7 +33,8 @@ const OBSERVE: Channel = ObserveKeys::CHANNEL;
 /// lack it.
 const IN_TOUCH_HEADER: &str = "members-in-touch";
 
-/// The header of an observer that wants the failed members too. Its value is empty.
+/// The header of an observer of 0.9.0 that wants the failed members too. It is refused, because it would take the live
+/// members for the owners of stored data.
 const WITH_FAILED_HEADER: &str = "members-with-failed";
 
 /// The time between two attempts to reach a node.
@@ -67,8 +68,6 @@ enum Update {
     Gone(String, u64),
     /// All present members were sent: members known before and not named are gone.
     Complete,
-    /// A failed member, only for an observer that has asked for those.
-    Failed(Seen),
 }
 
 /// A member as sent to an observer.
@@ -99,14 +98,14 @@ impl Seen {
     }
 
     /// `None` if the fields are invalid.
-    fn read(self, state: State) -> Option<MemberInfo> {
+    fn read(self) -> Option<MemberInfo> {
         let facts = Facts::decode(&self.facts).ok()?;
         Some(MemberInfo {
             node: self.node.parse().ok()?,
             life: Life::from_raw(self.life),
             addr: self.addr,
             also_at: facts.also_at(),
-            state,
+            state: State::Alive,
             state_for: None,
             incarnation: Incarnation::from_raw(self.incarnation),
             rtt: None,
@@ -140,6 +139,11 @@ pub(crate) fn serve(router: &Router) {
 /// Serves one observer. If it has asked for that, its stream ends when this node loses touch with its cluster. The
 /// observer then keeps its list, and tries another node.
 async fn serve_members(context: Context, updates: ItemSender<(u64, Update)>) -> Result<(), HandlerError> {
+    if context.headers().get(WITH_FAILED_HEADER).is_some() {
+        return Err(HandlerError::rejected(
+            "this node lists no failed members: upgrade the client to cluster-replicas",
+        ));
+    }
     let needs_contact = context.headers().get(IN_TOUCH_HEADER).is_some();
     let first_join = Cluster::of(&context).filter(|_| needs_contact).map(|node| Arc::clone(&node.0.first_join));
     let Some(first_join) = first_join else { return send_updates(context, updates, || true).await };
@@ -159,10 +163,6 @@ async fn send_updates(
     // The call must not keep the node alive.
     let mut watch =
         Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this node is shutting down"))?.watch_at_once();
-    let has_failed_members = context.headers().get(WITH_FAILED_HEADER).is_some();
-    if has_failed_members {
-        watch = watch.with_failed();
-    }
     let mut number = 0;
     let mut is_complete = false;
     loop {
@@ -186,12 +186,7 @@ async fn send_updates(
             return Ok(());
         }
         let news = match change {
-            Some(Change::Up(member) | Change::Updated(member)) if member.state == State::Failed => {
-                Update::Failed(Seen::of(&member))
-            }
             Some(Change::Up(member) | Change::Updated(member)) => Update::There(Seen::of(&member)),
-            // Its next process follows, and its keys must not move in between.
-            Some(Change::Down(member)) if has_failed_members && watch.has(&member.node) => continue,
             Some(Change::Down(member)) => Update::Gone(member.node.to_string(), member.life.get()),
             None => return Ok(()),
         };
@@ -232,8 +227,6 @@ async fn send(updates: &mut ItemSender<(u64, Update)>, number: u64, news: Update
 #[must_use = "nothing happens unless it is read"]
 pub struct Observer {
     connections: ConnectionManager,
-    /// The headers of each call to a node.
-    headers: Headers,
     observed: Option<Observed>,
     /// The attempt to reach a node. It outlasts a read, because `snapshot` cannot wait for it. The mutex is never
     /// locked: it only makes the observer `Sync`.
@@ -253,7 +246,6 @@ impl Observer {
     pub fn new(connections: ConnectionManager) -> Self {
         Self {
             connections,
-            headers: Headers::from_iter([(IN_TOUCH_HEADER, &[][..])]),
             observed: None,
             connecting: None,
             pause: Duration::ZERO,
@@ -262,14 +254,6 @@ impl Observer {
             known: Known::default(),
             taken: 0,
         }
-    }
-
-    /// Keeps a failed member until it is forgotten or reaped, for [`Placement::with_failed`](crate::Placement::with_failed).
-    /// Its `state` says that it has failed. Call this before the first read.
-    pub fn with_failed(mut self) -> Self {
-        self.headers.insert(WITH_FAILED_HEADER, "").expect("the name is valid, and the header short");
-        self.known.has_failed_members = true;
-        self
     }
 
     /// All members. The first call waits until a node has sent everything it knows, for as long as none that is in
@@ -356,10 +340,10 @@ impl Observer {
             tokio::time::sleep_until(until).await;
         }
         let connecting = self.connecting.get_or_insert_with(|| {
-            let (connections, headers, ended) = (self.connections.clone(), self.headers.clone(), self.ended.clone());
+            let (connections, ended) = (self.connections.clone(), self.ended.clone());
             Mutex::new(Box::pin(async move {
                 let connection = connections.get_connection_to_observe(&ended).await.map_err(|e| e.to_string())?;
-                Observed::open(connection, headers).await.map_err(|e| e.to_string())
+                Observed::open(connection).await.map_err(|e| e.to_string())
             }))
         });
         let connected = connecting.get_mut().await;
@@ -387,7 +371,8 @@ struct Observed {
 }
 
 impl Observed {
-    async fn open(connection: ManagedConnection, headers: Headers) -> Result<Self, CallError> {
+    async fn open(connection: ManagedConnection) -> Result<Self, CallError> {
+        let headers = Headers::from_iter([(IN_TOUCH_HEADER, &[][..])]);
         let options = StreamOptions::new(CONNECT_TIMEOUT).with_headers(headers);
         let (asked, updates) = connection.open_call::<Observe>(None, options).await?;
         asked.finish();
@@ -399,7 +384,6 @@ impl Observed {
 #[derive(Debug, Default)]
 struct Known {
     set: LiveSet,
-    has_failed_members: bool,
     /// The members that the current node has named, until it is clear which ones it has not.
     named: Option<BTreeSet<NodeId>>,
     /// When members that it has not named count as gone.
@@ -420,8 +404,7 @@ impl Known {
 
     fn take(&mut self, now: Instant, update: Update) {
         match update {
-            Update::There(seen) => self.see(seen, State::Alive),
-            Update::Failed(seen) => self.see(seen, State::Failed),
+            Update::There(seen) => self.see(seen),
             Update::Gone(node, life) => {
                 let Ok(node) = node.parse() else { return };
                 self.named.iter_mut().for_each(|named| _ = named.remove(&node));
@@ -435,8 +418,8 @@ impl Known {
         }
     }
 
-    fn see(&mut self, seen: Seen, state: State) {
-        let Some(member) = seen.read(state) else { return };
+    fn see(&mut self, seen: Seen) {
+        let Some(member) = seen.read() else { return };
         self.named.iter_mut().for_each(|named| _ = named.insert(member.node.clone()));
         self.earlier.remove(&member.node);
         let later = self.set.members().find(|known| known.node == member.node && is_before(&member, known));
@@ -450,9 +433,9 @@ impl Known {
     }
 
     /// Until its own metadata arrives, a member has none, or that of its former process. A process that is known stays
-    /// as it was meanwhile, and a new one waits. With failed members, the node decides, so that no key moves.
+    /// as it was meanwhile, and a new one waits.
     fn accept(&mut self, member: MemberInfo) {
-        if member.metadata_arrived || self.has_failed_members {
+        if member.metadata_arrived {
             self.set.see(member);
         } else if self.set.members().any(|known| known.node == member.node && known.life != member.life) {
             self.set.lose(&member.node);
@@ -501,7 +484,6 @@ mod tests {
             (Update::There(member()), [&[9, 0], fields].concat()),
             (Update::Gone("a".into(), 7), b"\x09\x01\x01a\x07".to_vec()),
             (Update::Complete, vec![9, 2]),
-            (Update::Failed(member()), [&[9, 3], fields].concat()),
         ] {
             let item: <Observe as StreamingCall>::Reply = (9, update);
             assert_eq!(postcard::to_vec(&item).unwrap(), bytes);

@@ -48,9 +48,9 @@ type Outcome<T> = (NodeId, Result<T, MessageError>);
 ///     type Reply = u64;
 /// }
 ///
-/// /// The highest version that two of the key's three owners have.
+/// /// The highest version that two of the three caches of a key have.
 /// async fn read(cluster: &Cluster, key: &str) -> Result<Option<u64>, Box<dyn std::error::Error + Send + Sync>> {
-///     let placement = cluster.placement_with_failed(|_member| 1)?;
+///     let placement = cluster.placement(|_member| 1);
 ///     let (owners, get) = (placement.owners(key, 3), Get(key.to_owned()));
 ///     let quorum = cluster.quorum_caller().ask(owners, 2, &get, Duration::from_secs(1)).await?;
 ///     Ok(quorum.replies.into_iter().map(|(_node, version)| version).max())

@@ -29,26 +29,6 @@ use crate::services::placement::Placement;
 #[doc(hidden)]
 pub const PLACE_KEY: &str = "place";
 
-impl Placement {
-    /// Assigns keys to these members in proportion to their weights, as [`Cluster::placement`](crate::Cluster::placement)
-    /// does, but also to those that have failed. So a crash or a partition moves no key: only a join, a leave, a change of
-    /// metadata, and [forgetting](crate::Cluster::forget) or reaping a member do.
-    ///
-    /// The members may be those of a node, of a [`NodeRegistry`](crate::cluster::traits::NodeRegistry), or of an
-    /// [observer with failed members](crate::Observer::with_failed). A member that has left gets no keys, nor does one
-    /// that is not [proven](MemberInfo::is_proven). A member that names another as its `place` gets that member's keys
-    /// once the other has left or is forgotten.
-    #[must_use]
-    pub fn with_failed(
-        members: impl IntoIterator<Item = impl Into<MemberInfo>>,
-        weight: impl Fn(&MemberInfo) -> u32,
-    ) -> Self {
-        let members = members.into_iter().map(Into::into).filter(MemberInfo::keeps_its_keys);
-        // The state must not count, and a restart must not hand a member's own place to its replacement.
-        placement_of(first_in_place(members, |member| place_of(member) != member.node.as_str()), weight)
-    }
-}
-
 pub(super) fn placement_of(places: BTreeMap<String, MemberInfo>, weight: impl Fn(&MemberInfo) -> u32) -> Placement {
     let place = |(place, member): (String, MemberInfo)| {
         let (zone, weight) = (member.metadata.value(ZONE_KEY).unwrap_or_default().to_owned(), weight(&member));
@@ -57,20 +37,12 @@ pub(super) fn placement_of(places: BTreeMap<String, MemberInfo>, weight: impl Fn
     places.into_iter().map(place).collect()
 }
 
-/// The member in each place, by the name of the place. Live members go before those that are away.
+/// The member in each place, by the name of the place. Of several, a live one goes before one that is away, and then the
+/// oldest process has it.
 pub(super) fn by_place(members: impl IntoIterator<Item = MemberInfo>) -> BTreeMap<String, MemberInfo> {
-    let present = members.into_iter().filter(|member| member.state.keeps_its_place());
-    first_in_place(present, |member| !member.state.is_live())
-}
-
-/// Of several members with one place, the oldest process has it, among those that `goes_last` is false for.
-fn first_in_place(
-    members: impl Iterator<Item = MemberInfo>,
-    goes_last: impl Fn(&MemberInfo) -> bool,
-) -> BTreeMap<String, MemberInfo> {
+    let rank = |member: &MemberInfo| (!member.state.is_live(), member.life);
     let mut places: BTreeMap<String, MemberInfo> = BTreeMap::new();
-    for member in members {
-        let rank = |member: &MemberInfo| (goes_last(member), member.life);
+    for member in members.into_iter().filter(|member| member.state.keeps_its_place()) {
         if places.get(place_of(&member)).is_none_or(|held| rank(&member) < rank(held)) {
             places.insert(place_of(&member).to_owned(), member);
         }

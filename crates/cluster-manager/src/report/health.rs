@@ -180,7 +180,6 @@ pub struct Health {
     pub keys: KeyStatus,
     /// Whether a watch of keys waits for this node to be in touch again.
     pub(crate) are_keys_awaited: bool,
-    pub(crate) members_unheard: Vec<NodeId>,
     pub(crate) feature_blocks: Vec<FeatureBlock>,
     /// Messages and requests that have made no progress for ten seconds, by member and channel.
     pub stalls: Vec<Stall>,

@@ -1,11 +1,10 @@
 //! The members in a node's state file that it has not heard of since its start. After a power cut no member knows any
-//! other, so they are kept until they are back, or it is clear that the cluster has forgotten them.
+//! other, so they are kept until they are back, or it is clear that the cluster has forgotten them. Until then, the node
+//! looks for them at their addresses, and they keep off the features that they lack.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_gossip::{MemberTable, SharedNodeRegistry};
 use cluster_types::sync::Mutex;
 use cluster_types::{Member, NodeId};
 use tokio::sync::Notify;
@@ -17,8 +16,6 @@ pub(crate) struct Absentees {
     /// Locked for one read or write.
     all: Mutex<BTreeMap<NodeId, Remembered>>,
     forgotten: Notify,
-    /// Whether the application has asked for something that needs all members, and did not get it for lack of these.
-    are_missed: AtomicBool,
 }
 
 /// When a member's process started, in milliseconds since 1970.
@@ -39,26 +36,6 @@ impl Absentees {
     /// The addresses of those that had not left.
     pub(crate) fn places(&self) -> Vec<SocketAddr> {
         self.all.lock().values().filter(|saved| !saved.left).flat_map(Remembered::places).collect()
-    }
-
-    /// The members of a registry, and those of these that it lacks and that had not left.
-    pub(crate) fn unheard(&self, registry: &SharedNodeRegistry) -> (MemberTable, Vec<NodeId>) {
-        // In this order, because a member is listed before it stops being absent.
-        let absent = |(node, saved): (&NodeId, &Remembered)| (!saved.left).then(|| node.clone());
-        let mut unheard: Vec<NodeId> = self.all.lock().iter().filter_map(absent).collect();
-        let members = registry.snapshot();
-        unheard.retain(|node| members.member(node.as_str()).is_none());
-        (members, unheard)
-    }
-
-    /// Returns whether that is news.
-    pub(crate) fn note_missed(&self) -> bool {
-        !self.are_missed.swap(true, Ordering::Relaxed)
-    }
-
-    /// The unheard members, if the application waits for them.
-    pub(crate) fn missed(&self, registry: &SharedNodeRegistry) -> Vec<NodeId> {
-        if self.are_missed.load(Ordering::Relaxed) { self.unheard(registry).1 } else { Vec::new() }
     }
 
     /// A member is forgotten, whether it is one of these or not. Returns it if it is.
@@ -88,8 +65,8 @@ impl Absentees {
 
 #[cfg(test)]
 mod tests {
-    use cluster_gossip::Statement;
     use cluster_gossip::traits::NodeRegistry;
+    use cluster_gossip::{SharedNodeRegistry, Statement};
     use cluster_types::{Claim, Features, Incarnation, Instant, Life};
 
     use super::*;

@@ -8,6 +8,7 @@ mod calls;
 mod client_access;
 mod clocks;
 mod discovery;
+mod down_members;
 mod early_leaves;
 mod engine;
 mod events;
@@ -49,7 +50,6 @@ mod stateless_voters;
 mod token;
 mod typed;
 mod versions;
-mod with_failed;
 mod worst;
 
 /// Simulated worlds run faster with it.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_manager::{Channel, Cluster, ClusterBuilder, Context, Encoding, MemberInfo, NodeId, Router, TypedRequest};
+use cluster_manager::{Channel, Cluster, Context, Encoding, NodeId, TypedRequest};
+use cluster_replicas::{FirstLayout, Handoff, Replicas};
 use cluster_testkit::TestNet;
 use serde::{Deserialize, Serialize};
 
@@ -40,23 +41,33 @@ struct Store {
     hints: Versions<(NodeId, String)>,
 }
 
-fn share(member: &MemberInfo) -> u32 {
-    u32::from(member.metadata.value("role") == Some("store"))
+async fn move_keys(data: Versions<String>, handoff: Handoff) -> Result<(), Failure> {
+    match handoff {
+        Handoff::Copy(copier) => {
+            let snapshot = data.lock().unwrap().clone();
+            for (key, version) in snapshot {
+                copier.send(&key, &Put { key: key.clone(), version }).await?;
+            }
+        }
+        Handoff::Delete(keys) => data.lock().unwrap().retain(|key, _| !keys.contains(key)),
+    }
+    Ok(())
 }
 
 impl Store {
-    fn serve(&self, node: ClusterBuilder) -> ClusterBuilder {
+    async fn serve(&self, cluster: &Cluster) -> Result<(), Failure> {
         let data = self.data.clone();
         let put = move |_: Context, Put { key, version }| {
             keep(&data, key, version);
             async { Ok(()) }
         };
-        node.metadata([("role", "store")]).router(Router::builder().answer(put).build().unwrap())
+        let data = self.data.clone();
+        let store = Replicas::new(cluster).store("data", move |handoff| move_keys(data.clone(), handoff)).await?;
+        Ok(store.answer(put)?)
     }
 
     async fn write(&self, cluster: &Cluster, put: Put) -> Result<(), Failure> {
-        let placement = cluster.placement_with_failed(share)?;
-        let mut quorum = cluster.quorum_caller().ask(placement.owners(&put.key, 3), 2, &put, S).await?;
+        let mut quorum = Replicas::new(cluster).write(&put.key, &put, S).await?;
         let hints = self.hints.clone();
         cluster.spawner().spawn(Box::pin(async move {
             while let Some((replica, outcome)) = quorum.others.next().await {
@@ -72,7 +83,7 @@ impl Store {
     async fn hand_off(&self, cluster: &Cluster) {
         let hints = std::mem::take(&mut *self.hints.lock().unwrap());
         for ((replica, key), version) in hints {
-            if cluster.ask(&replica, &Put { key: key.clone(), version }, S).await.is_err() {
+            if self.write(cluster, Put { key: key.clone(), version }).await.is_err() {
                 keep(&self.hints, (replica, key), version);
             }
         }
@@ -83,10 +94,14 @@ impl Store {
 async fn main() -> Result<(), Failure> {
     let net = TestNet::new();
     let stores = [(); 3].map(|()| Store::default());
-    let a = net.start("a", |node| stores[0].serve(node))?;
-    let _b = net.start("b", |node| stores[1].serve(node).seeds(["a"]))?;
-    let _c = net.start("c", |node| stores[2].serve(node).seeds(["a"]))?;
+    let a = net.start("a", |node| node)?;
+    let b = net.start("b", |node| node.seeds(["a"]))?;
+    let c = net.start("c", |node| node.seeds(["a"]))?;
+    for (store, node) in stores.iter().zip([&a, &b, &c]) {
+        store.serve(node).await?;
+    }
     a.wait_for(3).await;
+    Replicas::new(&a).create(&FirstLayout::new([&a, &b, &c].map(|node| node.node().clone()), 3), 10 * S).await?;
 
     net.partition(&["a", "b"], &["c"]);
     stores[0].write(&a, Put { key: "ann".into(), version: 1 }).await?;
@@ -97,6 +112,8 @@ async fn main() -> Result<(), Failure> {
     net.heal();
     a.wait_for(3).await;
     stores[0].hand_off(&a).await;
+    // A write returns at its quorum, and may reach the third replica later.
+    tokio::time::sleep(S).await;
     assert_eq!(stores[2].data.lock().unwrap().len(), 2);
     Ok(())
 }

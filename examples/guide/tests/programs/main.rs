@@ -29,7 +29,6 @@ mod raft;
 mod recipe_databases;
 mod recipe_history;
 mod recipe_progress;
-mod replication;
 mod requests;
 mod shards;
 mod shards_simulation;

@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cluster_pool::client::{AvoidReason, HostHealth, MemberHost};
-use cluster_pool::{ClientError, ConnectionManager, Headers};
+use cluster_pool::{ClientError, ConnectionManager};
 use cluster_types::NodeId;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream;
@@ -156,14 +156,14 @@ impl Follower {
 
     fn review(&mut self) {
         self.review_at = Instant::now() + REVIEW_INTERVAL;
-        let Observer { connections, headers, observed, known, .. } = &self.observer;
+        let Observer { connections, observed, known, .. } = &self.observer;
         // A move restarts the wait for members that a node has not named, so constant moves would never remove one.
         if self.successor.is_none()
             && known.named_by.is_none()
             && let Some(observed) = observed
             && let Some(node) = better_than(&observed.node, &connections.hosts())
         {
-            self.successor = Some(Box::pin(try_observing(connections.clone(), node.clone(), headers.clone())));
+            self.successor = Some(Box::pin(try_observing(connections.clone(), node.clone())));
         }
     }
 }
@@ -206,11 +206,11 @@ fn better_than<'a>(observed: &NodeId, hosts: &'a [HostHealth]) -> Option<&'a Nod
 }
 
 /// Returns a node's stream with its first update. A failure returns only after a pause, which paces the attempts.
-async fn try_observing(client: ConnectionManager, node: NodeId, headers: Headers) -> Option<(Observed, Update)> {
+async fn try_observing(client: ConnectionManager, node: NodeId) -> Option<(Observed, Update)> {
     let answered = async {
         let connection =
             client.preferring(&node).get_connection_to_observe(&[]).await.ok().filter(|got| *got.node() == node)?;
-        let mut observed = Observed::open(connection, headers).await.ok()?;
+        let mut observed = Observed::open(connection).await.ok()?;
         let (_, first) = observed.updates.next().await.ok()??;
         Some((observed, first))
     };

@@ -8,7 +8,6 @@ use cluster_pool::identity::words::rounded;
 use cluster_types::{JoinFailure, NodeId};
 
 use super::{Health, NameFailure, SERVER_SILENT};
-use crate::error::PlacementError;
 use crate::problem::{Problem, ProblemKind as Kind, Severity};
 use crate::services::keys::KEYS_AWAITED;
 
@@ -297,10 +296,6 @@ impl Health {
         let held = self.keys.size;
         present([
             self.are_keys_awaited.then(|| Kind::KEYS_AWAITED.with(KEYS_AWAITED)),
-            (!self.members_unheard.is_empty()).then(|| {
-                Kind::MEMBERS_UNHEARD
-                    .with(PlacementError::Unheard { members: self.members_unheard.clone() }.to_string())
-            }),
             of(Lack::NoRoom).map(|what| {
                 Kind::KEYS_NO_ROOM.with(format!(
                     "{what}: they do not fit beside the {held} bytes that it holds; remove keys, or raise its limit"
