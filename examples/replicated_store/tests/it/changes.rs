@@ -6,7 +6,7 @@ use cluster_manager::Placement;
 use rustix::process::Signal;
 
 use crate::fleet::{Fleet, WAIT};
-use crate::load::{Caller, Load};
+use crate::load::{Caller, KEYS, Load};
 
 const ALL: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
 
@@ -14,11 +14,11 @@ fn zone_of(name: &str) -> &'static str {
     ["north", "south", "west"][ALL.iter().position(|other| *other == name).unwrap() % 3]
 }
 
-/// A layout of three stores, with 200 keys that are written once.
+/// A layout of three stores, with keys that are written once.
 fn three_stores(fleet: &mut Fleet) -> Caller {
     fleet.start(&ALL[..3]);
     fleet.run("layout create a b c");
-    let mut cold = Caller::new(0..200);
+    let mut cold = Caller::new(0..KEYS);
     cold.write_all(fleet.port("a"));
     cold
 }
@@ -31,9 +31,9 @@ fn stores_grow_from_one_to_seven_replace_a_disk_and_shrink_to_five_under_writes_
     }
     fleet.start(&ALL);
     fleet.run("layout create a --replicas 3");
-    let mut cold = Caller::new(0..200);
+    let mut cold = Caller::new(0..KEYS);
     cold.write_all(fleet.port("a"));
-    let load = Load::start(Caller::new(200..300), ALL.map(|name| fleet.port(name)).into());
+    let load = Load::start(Caller::new(KEYS..KEYS + 20), ALL.map(|name| fleet.port(name)).into());
 
     // The victims are a store that sends keys and one that gains some.
     let steps = [
@@ -61,7 +61,7 @@ fn stores_grow_from_one_to_seven_replace_a_disk_and_shrink_to_five_under_writes_
     }
     assert!(interrupted > 0, "every change had ended before its stores were killed");
 
-    // A third of the owners of every key go too.
+    // The removed stores may be turned off, and one of the ring may fail.
     fleet.kill(&["a", "d", "g"]);
     load.until_progress();
     load.stop().check_all(fleet.port("b"));
@@ -77,7 +77,7 @@ fn stores_grow_from_one_to_seven_replace_a_disk_and_shrink_to_five_under_writes_
             *copies.entry(key).or_default() += 1;
         }
     }
-    assert!((0..200).all(|key| copies[&format!("key-{key}")] >= 2), "{copies:?}");
+    assert!((0..KEYS).all(|key| copies[&format!("key-{key}")] >= 2), "{copies:?}");
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn no_request_fails_during_a_change_even_while_a_store_that_gains_nothing_is_dow
     let Some(mut fleet) = Fleet::new() else { return };
     let cold = three_stores(&mut fleet);
     fleet.start(&["d", "e"]);
-    let load = Load::start(Caller::new(200..300), vec![fleet.port("a"), fleet.port("b")]);
+    let load = Load::start(Caller::new(KEYS..KEYS + 20), vec![fleet.port("a"), fleet.port("b")]);
     load.until_progress();
 
     // The newcomer is among three of a key's four candidates.

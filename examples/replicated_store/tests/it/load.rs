@@ -10,6 +10,9 @@ use outside_tools::wait::ensure;
 
 use crate::fleet::{http, until};
 
+/// Enough that every store gains or loses some in each change.
+pub(crate) const KEYS: usize = 60;
+
 /// What reads of one key may find. `None` is an absent key.
 #[derive(Debug, Default)]
 struct History {

@@ -7,7 +7,7 @@ use cluster_manager::Placement;
 use cluster_replicas::LAYOUT_FILE;
 
 use crate::fleet::{Entries, Fleet, WAIT, http, until};
-use crate::load::Caller;
+use crate::load::{Caller, KEYS};
 
 const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -26,7 +26,7 @@ fn adoption_keeps_the_owners_of_a_placement_and_deletes_nothing() {
         stores.map(|(name, place, zone, weight)| (place.to_owned(), (name.parse().unwrap(), zone.into(), weight)));
     let placement = Placement::from_iter(places);
     let mut disks: BTreeMap<&str, Entries> = BTreeMap::new();
-    for key in (0..200).map(|key| format!("key-{key}")) {
+    for key in (0..KEYS).map(|key| format!("key-{key}")) {
         for owner in placement.owners(&key, 3).into_iter().skip(1) {
             disks.entry(owner.as_str()).or_default().insert(key.clone(), (1, Some(key.clone())));
         }
@@ -49,7 +49,7 @@ fn adoption_keeps_the_owners_of_a_placement_and_deletes_nothing() {
     let check = |fleet: &Fleet, key: &str| {
         assert_eq!(http(fleet.port("b"), "GET", &format!("/keys/{key}"), "").unwrap(), (200, key.to_owned()));
     };
-    (0..200).for_each(|key| check(&fleet, &format!("key-{key}")));
+    (0..KEYS).for_each(|key| check(&fleet, &format!("key-{key}")));
 
     // Nor does a restart delete anything.
     fleet.kill(&FIVE);
@@ -71,7 +71,7 @@ fn recovery_from_two_lost_disks_keeps_every_surviving_entry() {
     let Some(mut fleet) = Fleet::new() else { return };
     fleet.start(&FIVE);
     fleet.run("layout create a b c d e");
-    let mut caller = Caller::new(0..200);
+    let mut caller = Caller::new(0..KEYS);
     caller.write_all(fleet.port("a"));
     // Now every owner has every key, so each has a surviving copy.
     repair(&fleet, &FIVE);
@@ -79,7 +79,7 @@ fn recovery_from_two_lost_disks_keeps_every_surviving_entry() {
         fleet.lose_disk(name);
     }
     fleet.start(&["d", "e"]);
-    assert!((1..200).contains(&caller.unreadable(fleet.port("a"))));
+    assert!((1..KEYS).contains(&caller.unreadable(fleet.port("a"))));
     fleet.try_run("layout apply --replace d,e --wait 2s").unwrap_err();
 
     fleet.kill_all();
