@@ -17,6 +17,8 @@ use crate::protocol::layout::Layout;
 /// `cluster-grpc` has only the streams of this channel.
 pub(crate) const CHANNEL: Channel = Channel(u16::MAX);
 
+pub(crate) const CONFLICT: &str = "the stores have several layouts: see `layout_conflict` in their health";
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Control {
     /// Asks for a successor of this version. It is all that a client may send.
@@ -69,7 +71,7 @@ pub(crate) fn serve(router: &Router, node: Arc<Node>) -> Result<(), ChannelTaken
 
 async fn answer(node: &Node, context: &Context, control: Control) -> Result<Response, HandlerError> {
     match control {
-        Control::Fetch(known) => Ok(newer_than(node, known).map_or(Response::Nothing, Response::Layout)),
+        Control::Fetch(known) => fetch(node, known),
         _ if context.is_client() => Err(HandlerError::rejected("only members may supply or propose a layout")),
         Control::Learn(layout) => {
             node.learn(&layout);
@@ -79,12 +81,16 @@ async fn answer(node: &Node, context: &Context, control: Control) -> Result<Resp
     }
 }
 
-fn newer_than(node: &Node, known: Option<(LayoutId, u64)>) -> Option<Layout> {
-    node.layout().filter(|layout| match known {
-        Some((id, version)) => layout.id() == id && layout.version() > version,
-        // Otherwise the caller would choose between two layouts by whom it asks.
-        None => node.notices().ids().iter().all(|id| *id == layout.id()),
-    })
+fn fetch(node: &Node, known: Option<(LayoutId, u64)>) -> Result<Response, HandlerError> {
+    let mut ids = node.notices().ids();
+    let layout = node.layout();
+    ids.extend(layout.as_ref().map(Layout::id));
+    // Otherwise the caller would choose between two layouts by whom it asks.
+    if known.is_none() && ids.len() > 1 {
+        return Err(HandlerError::rejected(CONFLICT));
+    }
+    let is_newer = |layout: &Layout| known.is_none_or(|(id, version)| layout.id() == id && layout.version() > version);
+    Ok(layout.filter(is_newer).map_or(Response::Nothing, Response::Layout))
 }
 
 async fn vote(node: &Node, motion: Motion) -> Result<Answer, HandlerError> {

@@ -12,13 +12,13 @@ use cluster_manager::{ChannelTaken, HandlerError, TypedError};
 #[non_exhaustive]
 pub enum ReplicaError {
     /// No layout is known. Nothing was sent.
-    #[error(
-        "no layout was found within {timeout:?}: start the stores, and run `cluster layout create` if they are new"
-    )]
+    #[error("no layout was found within {timeout:?}: {reason}")]
     #[non_exhaustive]
     NoLayout {
         /// How long the caller waited.
         timeout: Duration,
+        /// What is known of the cause, and what to do.
+        reason: String,
     },
     /// Too few of the key's owners have confirmed the request.
     #[error("version {version} of the layout has {reason}")]

@@ -2,9 +2,11 @@
 //! succeed.
 
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::time::Duration;
 
 use cluster_manager::layers::STORE_KEY;
+use cluster_manager::pool::in_words;
 use cluster_manager::{ConnectionManager, KeyEvent, Keys, NodeId, Request};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -15,7 +17,7 @@ use crate::node::{Node, Role};
 use crate::protocol::layout::Layout;
 use crate::protocol::notice::{Notice, Notices};
 
-/// How many nodes one search asks, so that one or two that hang do not delay it.
+/// How many stores a search begins with, in case one or two are down.
 const SOURCES: usize = 3;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,13 +45,12 @@ pub(crate) async fn keep_current(node: &Node) {
         is_wanted || !announcing_newer(node).is_empty()
     };
     while node.until(|| is_due().then_some(())).await.is_some() {
-        let hint = {
+        {
             let mut fetches = node.fetches.lock();
             fetches.is_wanted = false;
             fetches.begun += 1;
-            fetches.hint.take()
-        };
-        let has_learnt = search(node, hint).await;
+        }
+        let has_learnt = search(node).await;
         node.fetches.lock().ended += 1;
         node.wake();
         if !has_learnt {
@@ -67,47 +68,98 @@ fn must_not_choose(node: &Node) -> bool {
     node.layout().is_none() && node.notices().ids().len() > 1
 }
 
-/// Returns whether the layout has changed.
-async fn search(node: &Node, hint: Option<NodeId>) -> bool {
+/// Returns whether the layout has changed. Whoever turns out meanwhile to be ahead is asked too, so that a source that
+/// hangs delays nothing.
+async fn search(node: &Node) -> bool {
     let known = node.layout();
     let version = known.as_ref().map_or(0, Layout::version);
     let fetch = &Control::fetch(known.as_ref());
-    let ask = |source: NodeId| async move { fetch.send(node, &source, TIMEOUT).await.ok() }.boxed();
-    let mut asked: FuturesUnordered<_> = hint.into_iter().map(ask).collect();
-    match &node.role {
-        Role::Member(_) => asked.extend(sources(node).into_iter().map(ask)),
-        Role::Client(client) => asked.extend((0..SOURCES).map(|_| ask_any(client, fetch).boxed())),
-    }
-    let answers = async {
-        while let Some(response) = asked.next().await {
-            if let Some(Response::Layout(layout)) = response.filter(|_| !must_not_choose(node)) {
-                node.learn(&layout);
-            }
-        }
+    let ask = |source: NodeId| {
+        let response = async move {
+            let response = fetch.send(node, &source, TIMEOUT).await.map_err(|error| in_words(&error));
+            (Some(source), response)
+        };
+        response.boxed()
     };
-    tokio::select! {
-        biased;
-        _ = node.until(|| (node.version() > version).then_some(())) => {}
-        () = answers => {}
+    let mut asked = FuturesUnordered::new();
+    if let Role::Client(client) = &node.role {
+        asked.push(ask_stranger(client, fetch).map(|response| (None, response)).boxed());
     }
-    node.version() > version
+    let mut awaited = BTreeSet::new();
+    let mut has_announcers = !announcing_newer(node).is_empty();
+    let mut next = sources(node);
+    loop {
+        next.extend(node.fetches.lock().hint.take());
+        asked.extend(next.drain(..).filter(|source| awaited.insert(source.clone())).map(ask));
+        let has_first_announcers = || !has_announcers && !announcing_newer(node).is_empty();
+        let has_news = || node.version() > version || has_first_announcers() || node.fetches.lock().hint.is_some();
+        tokio::select! {
+            biased;
+            answered = asked.next() => {
+                let Some((source, response)) = answered else { return node.version() > version };
+                awaited.retain(|other| Some(other) != source.as_ref());
+                match response {
+                    Ok(Response::Layout(layout)) if !must_not_choose(node) => drop(node.learn(&layout)),
+                    Ok(_) => {}
+                    Err(reason) => node.fetches.lock().failure = Some(reason),
+                }
+            }
+            Some(()) = node.until(|| has_news().then_some(())) => {}
+        }
+        if node.version() > version {
+            return true;
+        }
+        if has_first_announcers() {
+            has_announcers = true;
+            next = sources(node);
+        }
+    }
 }
 
-/// Announcements may be late, so without one that is ahead, any store may know more.
+/// Announcements may be late, and a client has none. So unless one is ahead, any store or host may know more.
 fn sources(node: &Node) -> Vec<NodeId> {
-    let mut sources = announcing_newer(node);
-    if sources.is_empty() {
-        let mut stores: BTreeSet<NodeId> = node.notices().0.keys().cloned().collect();
-        stores.extend(node.layout().iter().flat_map(Layout::stores).map(|store| store.name.clone()));
-        sources.extend(stores);
+    let some_of = |mut names: Vec<NodeId>| {
+        node.random().stream().shuffle(&mut names);
+        names.truncate(SOURCES);
+        names
+    };
+    let ahead = announcing_newer(node);
+    if !ahead.is_empty() {
+        return some_of(ahead);
     }
-    node.random().stream().shuffle(&mut sources);
-    sources.truncate(SOURCES);
+    let mut stores: BTreeSet<NodeId> = node.notices().0.keys().cloned().collect();
+    stores.extend(node.layout().iter().flat_map(Layout::stores).map(|store| store.name.clone()));
+    let mut sources = some_of(stores.into_iter().collect());
+    if let Role::Client(client) = &node.role {
+        sources.extend(some_of(named_hosts(client)));
+    }
     sources
 }
 
-async fn ask_any(client: &ConnectionManager, fetch: &Control) -> Option<Response> {
-    let connection = timeout(TIMEOUT, client.get_connection()).await.ok()?.ok()?;
-    let reply = connection.call(Request::of(fetch, TIMEOUT).ok()?).await.ok()?;
-    control::read(connection.node(), &reply).ok()
+fn named_hosts(client: &ConnectionManager) -> Vec<NodeId> {
+    client.hosts().into_iter().filter_map(|host| host.node).collect()
+}
+
+/// Asks a host whose name the client does not know yet, if it has one.
+async fn ask_stranger(client: &ConnectionManager, fetch: &Control) -> Result<Response, String> {
+    let named = named_hosts(client);
+    if !named.is_empty() && named.len() == client.hosts().len() {
+        return Ok(Response::Nothing);
+    }
+    let asked = async {
+        let connection = timeout(TIMEOUT, client.get_connection_to_observe(&named)).await??;
+        let reply = connection.call(Request::of(fetch, TIMEOUT)?).await?;
+        Ok(control::read(connection.node(), &reply)?)
+    };
+    asked.await.map_err(|error: Box<dyn Error + Send + Sync>| in_words(&*error))
+}
+
+/// What to tell a caller for whom no layout was found.
+pub(crate) fn why_none(node: &Node) -> String {
+    let failure = node.fetches.lock().failure.clone();
+    match failure {
+        _ if must_not_choose(node) => control::CONFLICT.to_owned(),
+        Some(failure) => format!("check that the stores are up, and have one. The last failure was: {failure}"),
+        None => "start the stores, and run `cluster layout create` if they are new".to_owned(),
+    }
 }

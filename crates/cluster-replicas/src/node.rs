@@ -59,6 +59,8 @@ pub(crate) struct Fetches {
     pub(crate) is_wanted: bool,
     /// A member that was last seen with a newer layout.
     pub(crate) hint: Option<NodeId>,
+    /// Why a source could not be asked, the last time that happened.
+    pub(crate) failure: Option<String>,
     pub(crate) begun: u64,
     pub(crate) ended: u64,
 }
@@ -129,13 +131,11 @@ impl Node {
     /// Asks for a search for a newer layout, and returns its number.
     pub(crate) fn want_fetch(&self, hint: Option<&NodeId>) -> u64 {
         let mut fetches = self.fetches.lock();
-        if let Some(hint) = hint {
-            fetches.hint = Some(hint.clone());
-        }
+        let is_first_hint = hint.is_some_and(|hint| fetches.hint.replace(hint.clone()).is_none());
         let was_wanted = std::mem::replace(&mut fetches.is_wanted, true);
         let number = fetches.begun + 1;
         drop(fetches);
-        if !was_wanted {
+        if !was_wanted || is_first_hint {
             self.wake();
         }
         number
@@ -143,6 +143,9 @@ impl Node {
 
     /// Searches for a layout that is newer than `version`, and returns once it is there or the search has ended.
     pub(crate) async fn catch_up(&self, version: u64) {
+        if self.version() > version {
+            return;
+        }
         let number = self.want_fetch(None);
         let has_ended = || self.version() > version || self.fetches.lock().ended >= number;
         self.until(|| has_ended().then_some(())).await;

@@ -7,6 +7,7 @@ use cluster_manager::pool::context::deadline_after;
 use cluster_manager::{NodeId, PLACE_KEY};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::control::CONFLICT;
 use crate::error::ChangeError;
 use crate::fetch::announcing_newer;
 use crate::node::{Member, Node};
@@ -15,6 +16,7 @@ use crate::protocol::agreement::Proposal;
 use crate::protocol::change::{Candidate, Candidates, Change, FirstLayout, Plan};
 use crate::protocol::id::LayoutId;
 use crate::protocol::layout::{Layout, Phase};
+use crate::protocol::notice::Notice;
 use crate::protocol::progress::Status;
 use crate::replicas::Replicas;
 
@@ -98,17 +100,18 @@ impl Replicas {
         command.propose(Proposal { base: Some(layout), value }).await
     }
 
-    /// Gives up a change that is still copying, and returns to the old ring.
+    /// Gives up the change that is copying under this [version](Layout::version), and returns to the old ring.
     ///
     /// # Errors
-    /// No change is copying, or too few stores vote in time. See [`ChangeError`].
+    /// The layout is not copying under this version, or too few stores vote in time. See [`ChangeError`].
     ///
     /// # Cancel safety
     /// If the future is dropped, the change may still be abandoned.
-    pub async fn abandon(&self, timeout: Duration) -> Result<Layout, ChangeError> {
+    pub async fn abandon(&self, version: u64, timeout: Duration) -> Result<Layout, ChangeError> {
         let command = Command::begin(&self.node, timeout)?;
-        let layout = command.layout().await?;
+        let layout = command.layout_from(version).await?;
         let refusal = match layout.phase() {
+            Phase::Copying if layout.version() != version => "another change is copying now: look at the layout again",
             Phase::Copying => return command.propose(Proposal { value: layout.abandoned(), base: Some(layout) }).await,
             Phase::Stable => "the layout is stable, so there is no change to abandon",
             Phase::Switching => {
@@ -149,7 +152,7 @@ impl<'a> Command<'a> {
             0 if !self.node.has_caught_up() => ChangeError::Unavailable(NOT_JOINED.to_owned()),
             0 => ChangeError::Conflict("no store that is up has a layout: start the stores, or create one".to_owned()),
             1 => ChangeError::Unavailable("the layout could not be fetched from its stores: try again".to_owned()),
-            _ => ChangeError::Conflict("the stores have several layouts: see `layout_conflict` in health".to_owned()),
+            _ => ChangeError::Conflict(CONFLICT.to_owned()),
         })
     }
 
@@ -212,15 +215,19 @@ impl<'a> Command<'a> {
 
     /// A store refuses the keys that it is deleting, so it would hold up the writes and copies that return them.
     async fn await_deletions(&self, next: &Layout) -> Result<(), ChangeError> {
-        let deleting = || {
+        // One that has not announced the stable version may have begun to delete under it.
+        let may_delete =
+            |notice: &Notice| notice.is_deleting || (notice.version < next.version() - 1 && !notice.is_failing);
+        let busy = || {
             let notices = self.node.notices();
-            let mut stores = next.last_ring().stores().iter();
-            stores.find(|store| notices.of(next, store).is_some_and(|notice| notice.is_deleting && !notice.is_failing))
+            next.last_ring().stores().iter().find(|store| notices.of(next, store).is_some_and(may_delete))
         };
-        self.until(|| deleting().is_none()).await;
-        deleting().map_or(Ok(()), |store| {
+        self.until(|| busy().is_none()).await;
+        busy().map_or(Ok(()), |store| {
             let name = &store.name;
-            Err(ChangeError::Unavailable(format!("{name} is still deleting after the last change: try again later")))
+            Err(ChangeError::Unavailable(format!(
+                "{name} is still deleting, or lacks the present layout: try again later"
+            )))
         })
     }
 
@@ -228,7 +235,7 @@ impl<'a> Command<'a> {
         let wanted = proposal.value.clone();
         let mut proposer = Proposer::new(self.node, self.member, proposal);
         let outcome = timeout_at(self.deadline, self.node.stopped.run_until_cancelled(proposer.decide())).await;
-        let Proposer { has_asked_for_votes, obstacle, .. } = proposer;
+        let Proposer { has_asked_for_votes, taken_over, obstacle, .. } = proposer;
         let learnt = || self.node.layout().filter(|layout| layout.version() >= wanted.version());
         match outcome.ok().flatten().or_else(learnt) {
             Some(layout) if (layout.last_ring(), layout.replicas()) == (wanted.last_ring(), wanted.replicas()) => {
@@ -239,6 +246,13 @@ impl<'a> Command<'a> {
                 layout.version(),
                 layout.phase()
             ))),
+            None if let Some(earlier) = taken_over.filter(|earlier| earlier.ring() != wanted.ring()) => {
+                let names = Vec::from_iter(earlier.stores().map(|store| store.name.as_str())).join(", ");
+                Err(ChangeError::Conflict(format!(
+                    "an earlier creation with {names} is unfinished ({obstacle}). Start those stores with their disks. If \
+                     one is lost, stop them all, remove their layout files, and create again"
+                )))
+            }
             None if has_asked_for_votes => Err(ChangeError::Undecided(format!(
                 "too few stores have voted in time ({obstacle}). It may still take effect, so look at the layout"
             ))),

@@ -30,6 +30,8 @@ pub(crate) struct Proposer<'a> {
     pause: Duration,
     /// Whether acceptors have been asked to vote, so that the proposal may take effect without this proposer.
     pub(crate) has_asked_for_votes: bool,
+    /// An earlier first layout, which has to be decided instead.
+    pub(crate) taken_over: Option<Layout>,
     /// Why the last round has failed, or what the present one waits for.
     pub(crate) obstacle: String,
 }
@@ -37,7 +39,7 @@ pub(crate) struct Proposer<'a> {
 impl<'a> Proposer<'a> {
     pub(crate) fn new(node: &'a Node, member: &'a Member, proposal: Proposal) -> Self {
         let obstacle = "they have not answered yet".to_owned();
-        Self { node, member, proposal, pause: PAUSE_MIN, has_asked_for_votes: false, obstacle }
+        Self { node, member, proposal, pause: PAUSE_MIN, has_asked_for_votes: false, taken_over: None, obstacle }
     }
 
     /// A random pause, which grows so that one of several proposers gets through.
@@ -74,6 +76,7 @@ impl<'a> Proposer<'a> {
                     return None;
                 }
                 Step::TakeOver(layout) => {
+                    self.taken_over = Some(layout.clone());
                     self.proposal.value = layout;
                     return None;
                 }

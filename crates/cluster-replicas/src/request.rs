@@ -10,6 +10,7 @@ use cluster_manager::{Headers, MessageError, NodeId, QuorumReplies, Reply, Reque
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::ReplicaError;
+use crate::fetch::why_none;
 use crate::node::{Node, Role};
 use crate::protocol::fence::{Fence, HEADER, Refusal};
 use crate::protocol::layout::{Access, Layout};
@@ -35,7 +36,7 @@ pub(crate) async fn at_quorum<R: TypedRequest + Sync>(
         // The rare paths are boxed, so that the usual request carries no timers.
         let Some(layout) = node.layout() else {
             if !Box::pin(await_layout(node, deadline)).await {
-                break ReplicaError::NoLayout { timeout };
+                break ReplicaError::NoLayout { timeout, reason: why_none(node) };
             }
             request.timeout = deadline.saturating_duration_since(Instant::now());
             continue;

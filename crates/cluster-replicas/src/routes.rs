@@ -36,7 +36,8 @@ pub(crate) async fn answer(replicas: &Replicas, request: LayerRequest) -> Result
         (true, "apply") => replicas.apply(&plan(replicas, parameters).await?, CHANGE_TIMEOUT).await,
         (true, "abandon") => {
             parameters.finish()?;
-            replicas.abandon(CHANGE_TIMEOUT).await
+            let present = replicas.status(READ_TIMEOUT).await.map_err(refusal)?.layout;
+            replicas.abandon(present.as_ref().map_or(0, Layout::version), CHANGE_TIMEOUT).await
         }
         _ => {
             let routes = "the routes of a layout are GET status, and POST create, plan, apply and abandon";

@@ -38,7 +38,7 @@ impl Replicas {
     /// stores must [open](cluster_manager::Router::open_to_clients) the channels of your requests to clients.
     #[must_use]
     pub fn of_client(client: &ConnectionManager) -> Self {
-        // Only members draw random numbers.
+        // A client draws only whom it asks for the layout.
         let node = Arc::new(Node::new(Role::Client(client.clone()), QuorumCaller::of_client(client), Seed::new(0)));
         let running = Arc::new(node.stopped.clone().drop_guard());
         let fetching = Arc::clone(&node);
@@ -73,5 +73,22 @@ impl Replicas {
             }
         }));
         Self { node, serving, _running: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_testkit::TestNet;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn no_ballot_repeats_within_a_process_or_across_a_restart() {
+        let net = TestNet::new();
+        let two_ballots = || {
+            let replicas = Replicas::new(&net.start("a", |node| node).unwrap());
+            [(); 2].map(|()| replicas.node.member().unwrap().next_ballot())
+        };
+        assert_eq!(std::collections::BTreeSet::from_iter([two_ballots(), two_ballots()].concat()).len(), 4);
     }
 }

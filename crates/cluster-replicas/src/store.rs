@@ -61,7 +61,9 @@ impl Replicas {
     /// - Reply to a write only when it is on disk and visible to scans.
     /// - Writes arrive repeatedly and in any order, so keep the higher of two versions. Delete by writing a tombstone.
     /// - Never lose data without the layout file. After restoring a snapshot, remove that file and replace the store.
-    /// - Let only one process use the directory.
+    /// - Stop the store before its directory is emptied or unmounted. It notices that only when the layout changes.
+    /// - Let one store at a time use the directory. Start none while a deletion of an earlier one still runs, which it can
+    ///   after its node has ended.
     ///
     /// # Errors
     /// The file cannot be read or written, is damaged, or has another node's name. Or this is a client, or a store already.

@@ -64,11 +64,20 @@ use files::SystemFiles;
 #[cfg_attr(feature = "mock", mockall::automock)]
 #[async_trait]
 pub trait Storage: Send + Sync + fmt::Debug {
-    /// Reads a whole file. Called once before a node starts, and by a store of `cluster-replicas` before each write.
+    /// Reads a whole file. Called once, before a node starts.
     ///
     /// # Errors
     /// The error of the system; [`io::ErrorKind::NotFound`] if the file does not exist.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+
+    /// Reads a whole file while the node runs, as a store of `cluster-replicas` does. Implement this if
+    /// [`read`](Self::read), which it calls by default, can block.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    async fn read_async(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.read(path)
+    }
 
     /// Replaces a file atomically: readers, and a restart after a crash, find either the old content or the new one.
     /// The bytes are on the disk when this returns.
@@ -105,6 +114,11 @@ pub struct SystemStorage;
 impl Storage for SystemStorage {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         cluster_pool::input::read(path, FILE_MIB_MAX).map(|bytes| bytes.to_vec())
+    }
+
+    async fn read_async(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let path = path.to_owned();
+        tokio::task::spawn_blocking(move || Self.read(&path)).await.map_err(io::Error::other)?
     }
 
     async fn replace(&self, path: &Path, bytes: Vec<u8>) -> io::Result<()> {

@@ -38,11 +38,13 @@ impl KeyFilter {
 #[derive(Debug)]
 pub(crate) struct Keeper {
     saved: Record,
-    /// These two may be ahead of the file, which has them only so that a restart repeats no scan.
+    /// These two may be ahead of the file. A copy is announced only from there, since the data may be gone with it.
     copied: u64,
     deleted: u64,
     /// The deletion that runs. It may have begun under an earlier version.
     deletion: Option<KeyFilter>,
+    /// Whether the file has vanished under the running store, which then no longer speaks for its disk.
+    is_lost: bool,
 }
 
 impl Keeper {
@@ -50,7 +52,7 @@ impl Keeper {
         if Bug::ForgetsVote.is_planted() {
             (saved.promised, saved.vote) = (None, None);
         }
-        Self { copied: saved.copied, deleted: saved.deleted, deletion: None, saved }
+        Self { copied: saved.copied, deleted: saved.deleted, deletion: None, is_lost: false, saved }
     }
 
     pub(crate) const fn saved(&self) -> &Record {
@@ -66,8 +68,8 @@ impl Keeper {
             disk: self.saved.disk,
             id: self.layout().map(Layout::id),
             version: self.saved.version(),
-            copied: self.copied,
-            is_deleting: self.deletion.is_some() || self.due_deletion().is_some(),
+            copied: self.saved.copied,
+            is_deleting: self.deletion.is_some() || (self.due_deletion().is_some() && !is_failing),
             is_failing,
         }
     }
@@ -87,7 +89,7 @@ impl Keeper {
     }
 
     fn check(&self, fence: Fence) -> Result<(), Refusal> {
-        if fence.disk != self.saved.disk && !Bug::IgnoresDisk.is_planted() {
+        if self.is_lost || (fence.disk != self.saved.disk && !Bug::IgnoresDisk.is_planted()) {
             return Err(Refusal::OtherDisk);
         }
         match self.layout() {
@@ -119,6 +121,15 @@ impl Keeper {
 
     pub(crate) fn handle_saved(&mut self, record: Record) {
         self.saved = record;
+    }
+
+    /// Nothing may be saved after this.
+    pub(crate) const fn handle_loss(&mut self) {
+        self.is_lost = true;
+    }
+
+    pub(crate) const fn is_lost(&self) -> bool {
+        self.is_lost
     }
 
     /// What this acceptor should propose: a vote whose outcome it has not learnt, or else a phase that is due.

@@ -17,7 +17,7 @@ pub(crate) struct Notice {
     pub(crate) version: u64,
     /// The last version for which it has copied.
     pub(crate) copied: u64,
-    /// Whether a deletion runs or is due.
+    /// Whether a deletion runs, or is about to.
     pub(crate) is_deleting: bool,
     /// Whether its copy, its deletion or its layout file fails.
     pub(crate) is_failing: bool,

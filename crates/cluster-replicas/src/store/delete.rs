@@ -14,6 +14,7 @@ pub(super) async fn run(state: Arc<State>) {
         keeper.begin_deletion().map(|keys| (keys, keeper.saved().version()))
     };
     while let Some((keys, version)) = state.until(begin).await {
+        state.announce();
         let outcome = state.hand_off(Handoff::Delete(keys)).await;
         state.update(|keeper| keeper.handle_deletion_end(outcome.is_ok()));
         if let Err(reason) = outcome {

@@ -29,7 +29,7 @@ impl LayoutFile {
     pub(super) async fn open(&self, node: &Node, name: &NodeId) -> Result<Record, StoreError> {
         let failed = |source| StoreError::Io { path: self.path.clone(), source };
         let unusable = |reason| StoreError::Unusable { path: self.path.clone(), reason };
-        let record = match self.storage.read(&self.path) {
+        let record = match self.storage.read_async(&self.path).await {
             Ok(bytes) => Record::decode_for(name, &bytes).map_err(unusable)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Record::new(name.clone(), DiskId::new(node.random().get()))
@@ -53,18 +53,28 @@ impl LayoutFile {
         Ok(record)
     }
 
-    pub(super) async fn save(&self, record: &Record) -> Result<(), String> {
+    pub(super) async fn save(&self, record: &Record) -> Result<(), Unsaved> {
         let path = self.path.display();
-        let failed = |error| format!("the layout file {path} cannot be written ({error}): repair the disk");
+        let failed = |error| Unsaved {
+            reason: format!("the layout file {path} cannot be written ({error}): repair the disk"),
+            is_gone: false,
+        };
         // If the directory was emptied under the running store, a new file would vouch for data that is gone.
-        let is_there = match self.storage.read(&self.path) {
+        let is_there = match self.storage.read_async(&self.path).await {
             Ok(bytes) => Record::decode(&bytes).is_ok_and(|found| found.disk == record.disk),
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             Err(error) => return Err(failed(error)),
         };
         if !is_there {
-            return Err(format!("the layout file {path} was removed or changed under this store: restart the store"));
+            let reason = format!("the layout file {path} was removed or changed under this store: restart the store");
+            return Err(Unsaved { reason, is_gone: true });
         }
         self.storage.replace(&self.path, record.encode()).await.map_err(failed)
     }
+}
+
+#[derive(Debug)]
+pub(super) struct Unsaved {
+    pub(super) reason: String,
+    pub(super) is_gone: bool,
 }

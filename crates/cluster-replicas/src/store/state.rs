@@ -94,7 +94,11 @@ impl State {
         self.announce();
     }
 
-    fn announce(&self) {
+    pub(super) fn is_failing(&self, work: Work) -> bool {
+        self.failures.lock()[work as usize].is_some()
+    }
+
+    pub(super) fn announce(&self) {
         let failures = self.failures.lock();
         let notice = self.keeper.read().notice(failures.iter().any(Option::is_some)).encode();
         // It fails only once the node has stopped.

@@ -10,6 +10,7 @@ use super::file::LayoutFile;
 use super::state::{RETRY_MIN, State, Work};
 use crate::node::Polled;
 use crate::proposer::Proposer;
+use crate::protocol::keeper::Keeper;
 use crate::protocol::record::Record;
 
 /// How long an acceptor leaves a vote to its proposer, before it proposes the vote itself.
@@ -18,10 +19,10 @@ const RESUME_AFTER: Duration = Duration::from_secs(1);
 pub(super) async fn keep_file(state: Arc<State>, file: LayoutFile, mut motions: mpsc::Receiver<Polled>) {
     let unsaved = || {
         let known = state.node.layout();
-        let keeper = state.keeper.read();
-        Some(keeper.record_with(known.as_ref())).filter(|record| record != keeper.saved())
+        let record = state.keeper.read().record_with(known.as_ref());
+        Some(record).filter(|record| needs_write(&state, record))
     };
-    loop {
+    while !state.keeper.read().is_lost() {
         tokio::select! {
             biased;
             record = state.until(unsaved) => {
@@ -44,14 +45,22 @@ pub(super) async fn keep_file(state: Arc<State>, file: LayoutFile, mut motions: 
     }
 }
 
+/// After a failure, only another write can show that the disk is repaired.
+fn needs_write(state: &State, record: &Record) -> bool {
+    state.is_failing(Work::File) || record != state.keeper.read().saved()
+}
+
 async fn save(state: &State, file: &LayoutFile, record: Record) -> Result<(), String> {
-    if record == *state.keeper.read().saved() {
+    if !needs_write(state, &record) {
         return Ok(());
     }
     let outcome = file.save(&record).await;
-    if outcome.is_ok() {
-        state.update(|keeper| keeper.handle_saved(record));
+    match &outcome {
+        Ok(()) => state.update(|keeper| keeper.handle_saved(record)),
+        Err(unsaved) if unsaved.is_gone => state.update(Keeper::handle_loss),
+        Err(_) => {}
     }
+    let outcome = outcome.map_err(|unsaved| unsaved.reason);
     state.report(Work::File, outcome.clone().err());
     outcome
 }

@@ -128,7 +128,7 @@ async fn operate(node: SimNode, replicas: Replicas, history: Shared) {
         match layout.next_ring() {
             Some(next) if layout.phase() == Phase::Copying => {
                 if history.lock().has_lost(next) || (!is_calm && draws.below(4) == 0) {
-                    let _any = replicas.abandon(3 * S).await;
+                    let _any = replicas.abandon(layout.version(), 3 * S).await;
                 }
             }
             Some(_) => {}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster_manager::ProblemKind;
-use cluster_replicas::{Change, ChangeError, Handoff, HandoffError, Phase, Replicas};
+use cluster_replicas::{Change, ChangeError, Handoff, HandoffError, LAYOUT_FILE, Phase, Replicas};
 use futures_util::FutureExt;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -115,7 +115,8 @@ async fn a_dead_newcomer_is_named_in_health_and_its_change_can_be_abandoned() {
     write_all(&operator, 2).await;
     assert!(matches!(operator.plan(&adding(&["d"]), S).await, Err(ChangeError::Conflict(_))));
 
-    fleet.at("c").abandon(TIMEOUT).await.unwrap();
+    assert!(matches!(fleet.at("c").abandon(1, TIMEOUT).await, Err(ChangeError::Conflict(_))));
+    fleet.at("c").abandon(2, TIMEOUT).await.unwrap();
     assert_eq!(fleet.settled().await.ring(), before.ring());
     assert_eq!(fleet.problems("b", STALLED).await, [""; 0]);
     assert_eq!(failed_reads(&operator, 2).await, 0);
@@ -194,7 +195,10 @@ async fn a_change_waits_for_a_deletion_that_could_erase_the_keys_that_it_returns
     fleet.start("b").await;
     fleet.begin("b", Change::new().replacing(id("a"), id("b"))).await;
     let operator = fleet.at("b");
-    until("a deletes", async || operator.status(S).await.unwrap().stores[0].is_deleting).await;
+    // The operator does not wait until a has announced its deletion.
+    while operator.status(S).await.unwrap().layout.unwrap().phase() != Phase::Stable {
+        sleep(S / 1_000).await;
+    }
     let back = operator.plan(&Change::new().replacing(id("b"), id("a")), TIMEOUT).await.unwrap();
     let error = operator.apply(&back, 5 * S).await.unwrap_err();
     assert!(matches!(&error, ChangeError::Unavailable(text) if text.starts_with("a is still deleting")), "{error}");
@@ -202,6 +206,60 @@ async fn a_change_waits_for_a_deletion_that_could_erase_the_keys_that_it_returns
     assert_eq!(operator.apply(&back, TIMEOUT).await.unwrap().phase(), Phase::Copying);
     fleet.settled().await;
     assert_eq!(fleet.keys_of("a"), Vec::from_iter(KEYS));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_lands_after_the_scan_does_not_count_and_is_sent_to_the_new_owner() {
+    let mut fleet = Fleet::of(&["a"]).await;
+    fleet.start("b").await;
+    fleet.settled().await;
+    let (old_owner, writer) = (fleet.db("a"), fleet.at("b"));
+    let closed = old_owner.gate.write().await;
+    let change = async {
+        sleep(S).await;
+        fleet.change("b", Change::new().replacing(id("a"), id("b"))).await;
+        drop(closed);
+    };
+    let (written, ()) = tokio::join!(writer.write(7_u64.to_le_bytes(), &Put { key: 7, version: 1 }, TIMEOUT), change);
+    written.unwrap();
+    assert_eq!(fleet.keys_of("b"), [7]);
+}
+
+/// Only a and b have the writes, and b is slow. So a must not complete a cover with c.
+#[tokio::test(start_paused = true)]
+async fn the_scan_of_a_directory_that_was_emptied_meanwhile_does_not_count() {
+    let mut fleet = Fleet::default();
+    let may_copy = [0, 0].map(|permits| Arc::new(Semaphore::new(permits)));
+    for (name, gate) in ["a", "b"].into_iter().zip(may_copy.clone()) {
+        let handoff = move |db: Arc<Db>, handoff| {
+            let gate = Arc::clone(&gate);
+            async move {
+                drop(gate.acquire().await);
+                db.hand_off(handoff).await
+            }
+        };
+        start_custom(&mut fleet, name, handoff).await;
+    }
+    fleet.start("c").await;
+    fleet.start("d").await;
+    fleet.create(&["a", "b", "c"]).await;
+    write_all(&fleet.at("a"), 1).await;
+    fleet.settled().await;
+    fleet.db("c").entries.lock().clear();
+    let operator = fleet.at("d");
+    fleet.begin("d", Change::new().replacing(id("a"), id("d"))).await;
+    until("a enforces the change", async || operator.status(S).await.unwrap().stores[0].version == 2).await;
+
+    fleet.nodes["a"].storage().set_aside(&fleet.directory("a").join(LAYOUT_FILE)).unwrap();
+    fleet.db("a").entries.lock().clear();
+    may_copy[0].add_permits(1);
+    fleet.until_problem("a", STALLED, "was removed or changed").await;
+    sleep(5 * S).await;
+    assert_eq!(operator.layout().unwrap().phase(), Phase::Copying);
+    assert_eq!(failed_reads(&fleet.at("a"), 1).await, 0);
+    may_copy[1].add_permits(1);
+    until("the change has finished", async || operator.layout().unwrap().version() == 4).await;
+    assert_eq!(fleet.keys_of("d"), Vec::from_iter(KEYS));
 }
 
 /// Adoption is the same as the second half: data from before the first layout, on stores that may not own it.

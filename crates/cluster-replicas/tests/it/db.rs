@@ -56,6 +56,8 @@ pub(crate) struct Db {
     /// Makes each step take a random time, so that replies come in any order.
     jitter: Option<Seed>,
     steps: AtomicU64,
+    /// A test that closes this with a write lock holds up the writes.
+    pub(crate) gate: tokio::sync::RwLock<()>,
     pub(crate) copy_scans: AtomicU64,
     pub(crate) delete_scans: AtomicU64,
 }
@@ -94,6 +96,7 @@ impl Db {
 
     async fn merge(&self, put: Put) -> io::Result<()> {
         self.take_time().await;
+        drop(self.gate.read().await);
         self.log(&[put]).await?;
         keep_higher(&mut self.entries.lock(), put);
         self.take_time().await;

@@ -1,6 +1,7 @@
 //! What a store, a client or an operator is refused.
 
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use cluster_manager::{Channel, Encoding, ProblemKind, Request, TypedRequest};
 use cluster_replicas::{Change, ChangeError, FirstLayout, LAYOUT_FILE, Layout, Replicas, StoreError};
@@ -46,7 +47,7 @@ async fn a_client_can_neither_manage_nor_supply_a_layout() {
 
     let fleet = Fleet::of(&["a"]).await;
     let client = fleet.connect("a").await;
-    assert_eq!(Replicas::of_client(&client).abandon(S).await, Err(ChangeError::NotAMember));
+    assert_eq!(Replicas::of_client(&client).abandon(1, S).await, Err(ChangeError::NotAMember));
 
     let mut later = json!(fleet.settled().await);
     later["version"] = json!(9);
@@ -71,6 +72,15 @@ async fn a_clients_request_goes_to_its_owner_even_if_avoided_and_to_no_other_if_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_that_prefers_a_member_without_the_layout_finds_it_elsewhere() {
+    let mut fleet = Fleet::of(&["a"]).await;
+    fleet.join("gateway", |builder| builder);
+    fleet.connected().await;
+    let client = fleet.connect("gateway").await.preferring(&id("gateway"));
+    put(&Replicas::of_client(&client), 1, 1).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn nobody_adopts_a_second_layout_or_chooses_between_two() {
     let mut fleet = Fleet::of(&["a"]).await;
     fleet.start("c").await;
@@ -91,7 +101,8 @@ async fn nobody_adopts_a_second_layout_or_chooses_between_two() {
     fleet.join("web", |builder| builder);
     fleet.connected().await;
     for newcomer in [fleet.at("web"), Replicas::of_client(&fleet.connect("a").await)] {
-        assert!(put(&newcomer, 1, 1).await.is_err());
+        let error = put(&newcomer, 1, 1).await.unwrap_err();
+        assert!(error.to_string().contains("layout_conflict"), "{error}");
         assert_eq!(newcomer.layout(), None);
     }
     assert_eq!([fleet.at("a").layout(), fleet.at("b").layout()], [Some(original), Some(separate)]);
@@ -125,6 +136,7 @@ async fn a_store_whose_directory_is_emptied_under_it_enforces_no_later_version_a
     fleet.until_problem("c", ProblemKind::LAYOUT_STALLED, "was removed or changed").await;
     until("the change has finished", async || fleet.at("c").layout().unwrap().version() == 4).await;
     assert_eq!(fleet.at("c").status(S).await.unwrap().stores[2].version, 1);
+    assert_eq!(fleet.db("c").copy_scans.load(Ordering::Relaxed), 0);
     assert_eq!(failed_reads(&fleet.at("c"), 1).await, 0);
     fleet.kill("c");
     fleet.start("c").await;

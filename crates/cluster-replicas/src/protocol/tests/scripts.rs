@@ -82,6 +82,7 @@ fn a_change_to_stores_that_are_dead_can_still_be_abandoned() {
         let notice = |number| {
             let mut keeper = keeper(number, &copying);
             keeper.handle_copied(copying.version());
+            adopt(&mut keeper, &copying);
             (name(number), keeper.notice(false))
         };
         let next =
