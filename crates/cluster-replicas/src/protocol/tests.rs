@@ -73,7 +73,6 @@ const FOUND_BY_SCHEDULES: &[(Bug, &str)] = &[
     (Bug::ReadsNewRingWhileCopying, "misses a write"),
     (Bug::WritesOneRingWhileCopying, "misses a write"),
     (Bug::WritesOneRingWhileSwitching, "misses a write"),
-    (Bug::EndsSwitchingAtOnce, "misses a write"),
     (Bug::TakesMajorityForCover, "misses a write"),
     (Bug::CopiesToOneDisk, "misses a write"),
     (Bug::CountsEarlierCopy, "misses a write"),

@@ -74,6 +74,23 @@ fn a_store_confirms_no_outdated_write_after_its_scan() {
     check(script, Bug::ScansBeforeEnforcing);
 }
 
+/// Stores 0 and 1 have not heard of the switch, and still form a quorum for a reader of the old ring. Under the stable
+/// version, writes would pass them by.
+#[test]
+fn switching_lasts_while_an_outdated_reader_can_get_a_quorum() {
+    let script = || {
+        let copying = first(&[0, 1, 2]).copying_to(ring(&[3, 4, 5])).unwrap();
+        let switching = copying.advanced().unwrap();
+        let ends_with_lagging = |lagging: usize| {
+            let store = |number| keeper(number, if number < lagging { &copying } else { &switching });
+            let notices = Notices((0..6).map(|number| (name(number), store(number).notice(false))).collect());
+            due_successor(&switching, &notices).is_some()
+        };
+        !ends_with_lagging(2) && ends_with_lagging(1)
+    };
+    check(script, Bug::EndsSwitchingAtOnce);
+}
+
 /// Without data, the old ring has copied at once. The new one would have to decide the next version.
 #[test]
 fn a_change_to_stores_that_are_dead_can_still_be_abandoned() {
