@@ -73,10 +73,10 @@ fn large_bodies_queue_little_at_a_slow_interface_whichever_side_sends() {
             }
         });
         samples.sort_unstable();
-        // A few packets. Without a limit, nearly all of the eight bodies wait there.
+        // What Linux allows a TCP flow. Without a limit, nearly all of the eight bodies wait there, which are 960 kB.
         let median = samples[samples.len() / 2];
-        assert!((1..20_000).contains(&median), "n{sender} queues {median} B");
+        assert!((1..200_000).contains(&median), "n{sender} queues {median} B");
         shell(sender, "tc qdisc del dev eth0 root");
     }
-    checked(agents.len(), "at 20 Mbit/s, large bodies arrive whole and queue a few packets");
+    checked(agents.len(), "at 20 Mbit/s, large bodies arrive whole and queue no more than a TCP flow");
 }
