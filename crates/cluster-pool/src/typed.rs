@@ -169,7 +169,17 @@ pub(crate) fn decode_named<T: Serialize + DeserializeOwned>(
     bytes: &[u8],
     checksum: Option<Checksum>,
 ) -> Result<T, TypedError> {
-    let mark = mark_in(name, encoding);
+    decode_marked(mark_in(name, encoding), name, encoding, bytes, checksum)
+}
+
+/// The same for a caller that keeps the mark.
+pub(crate) fn decode_marked<T: Serialize + DeserializeOwned>(
+    mark: [u8; 2],
+    name: &'static str,
+    encoding: Encoding,
+    bytes: &[u8],
+    checksum: Option<Checksum>,
+) -> Result<T, TypedError> {
     match bytes.strip_prefix(&mark) {
         Some(value) => decode(encoding, value, checksum),
         None if bytes.starts_with(&mark.map(|byte| !byte)) => Err(TypedError::OtherEncoding { name, encoding }),

@@ -149,7 +149,7 @@ struct Retrying {
 }
 
 impl State {
-    fn poll_send(&mut self, cx: &mut Context<'_>, frame: &mut Outgoing) -> Poll<Result<(), CallError>> {
+    fn poll_send(&mut self, cx: &mut Context<'_>, frame: &mut Outgoing<'_>) -> Poll<Result<(), CallError>> {
         loop {
             let step = match (&self.end, &self.stopped) {
                 (Some(Err(error)), _) | (Some(Ok(())), Some(Stopped { error: error @ CallError::Late, .. })) => {
@@ -176,9 +176,9 @@ impl State {
         }
     }
 
-    fn poll_write(&mut self, cx: &mut Context<'_>, frame: &mut Outgoing) -> Poll<io::Result<()>> {
+    fn poll_write(&mut self, cx: &mut Context<'_>, frame: &mut Outgoing<'_>) -> Poll<io::Result<()>> {
         if self.dialler.is_some() && self.sent.len() + frame.rest.len() <= RETRY_BUFFER_LEN {
-            self.sent.extend_from_slice(&std::mem::take(&mut frame.rest));
+            self.sent.extend_from_slice(std::mem::take(&mut frame.rest));
         }
         ready!(self.poll_write_sent(cx))?;
         if !frame.rest.is_empty() {
@@ -232,7 +232,7 @@ impl State {
             // The sender now returns this attempt's error, whose fate a further attempt could make untrue.
             self.dialler = None;
         } else if let Some(reply) = self.replies.get(before) {
-            *room = room.saturating_sub(HEADER_LEN + reply.body.len());
+            *room = room.saturating_sub(HEADER_LEN + reply.body.len() + reply.following.len());
         }
         Poll::Ready(())
     }
@@ -361,7 +361,7 @@ impl State {
 }
 
 impl Side for Caller {
-    fn poll_send(&self, cx: &Context<'_>, frame: &mut Outgoing) -> Poll<Result<(), CallError>> {
+    fn poll_send(&self, cx: &Context<'_>, frame: &mut Outgoing<'_>) -> Poll<Result<(), CallError>> {
         self.state.lock().poll_send(&mut self.wakers.enter(Waiter::Sender, cx), frame)
     }
 

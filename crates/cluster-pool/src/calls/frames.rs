@@ -7,7 +7,7 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use cluster_transport::transport::{CloseCode, RecvHalf, SendHalf};
 use tokio::io::ReadBuf;
 
@@ -23,19 +23,27 @@ pub(super) const SHARED_LEN_MIN: usize = 4 * 1024;
 /// An encoded item that has been read.
 pub(super) struct Item {
     pub(super) body: Bytes,
+    /// The whole frames of further items that have arrived with it, which then take no lock each.
+    pub(super) following: Bytes,
     pub(super) checksum: Option<Checksum>,
 }
 
 /// A frame that is being sent.
-pub(super) struct Outgoing {
+pub(super) struct Outgoing<'a> {
     /// What is left of it.
-    pub(super) rest: Bytes,
+    pub(super) rest: &'a [u8],
+    /// Set if the transport may keep it.
+    shared: Option<&'a Bytes>,
     pub(super) is_begun: bool,
 }
 
-impl Outgoing {
-    pub(super) const fn new(frame: Bytes) -> Self {
-        Self { rest: frame, is_begun: false }
+impl<'a> Outgoing<'a> {
+    pub(super) const fn copied(frame: &'a [u8]) -> Self {
+        Self { rest: frame, shared: None, is_begun: false }
+    }
+
+    pub(super) fn shared(frame: &'a Bytes) -> Self {
+        Self { rest: frame, shared: Some(frame), is_begun: false }
     }
 }
 
@@ -55,21 +63,24 @@ impl Writer {
     }
 
     /// Fails if this frame cannot follow the one before it.
-    pub(super) fn check(&self, frame: &Outgoing) -> Result<(), CallError> {
+    pub(super) fn check(&self, frame: &Outgoing<'_>) -> Result<(), CallError> {
         if self.is_torn && !frame.is_begun {
             return Err(CallError::CutShort("an earlier `send` was cancelled in the middle of its item".into()));
         }
         Ok(())
     }
 
-    pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>, frame: &mut Outgoing) -> Poll<io::Result<()>> {
+    pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>, frame: &mut Outgoing<'_>) -> Poll<io::Result<()>> {
         while !frame.rest.is_empty() {
-            if frame.rest.len() >= SHARED_LEN_MIN {
-                ready!(self.half()?.poll_write_shared(cx, &mut frame.rest))?;
-            } else {
-                let written = ready!(self.poll_bytes(cx, &frame.rest))?;
-                frame.rest.advance(written);
-            }
+            let written = match frame.shared {
+                Some(shared) if frame.rest.len() >= SHARED_LEN_MIN => {
+                    let mut rest = shared.slice_ref(frame.rest);
+                    ready!(self.half()?.poll_write_shared(cx, &mut rest))?;
+                    frame.rest.len() - rest.len()
+                }
+                _ => ready!(self.poll_bytes(cx, frame.rest))?,
+            };
+            frame.rest = &frame.rest[written..];
             (frame.is_begun, self.is_torn) = (true, !frame.rest.is_empty());
         }
         Poll::Ready(Ok(()))
@@ -116,6 +127,8 @@ pub(super) struct Reader {
     checksum: Option<Checksum>,
     /// Whether an outcome follows the items. If not, the end of the stream ends them.
     outcome_due: bool,
+    /// The first item comes alone, because a handler that cannot read that one refuses the call as a mismatch.
+    is_first: bool,
 }
 
 impl Reader {
@@ -124,7 +137,7 @@ impl Reader {
     }
 
     pub(super) fn of_requests(half: Box<dyn RecvHalf>) -> Self {
-        Self { half: Some(half), buffer: FrameBuffer::default(), checksum: None, outcome_due: false }
+        Self { half: Some(half), buffer: FrameBuffer::default(), checksum: None, outcome_due: false, is_first: true }
     }
 
     /// The next item, or `None` at a successful end. The caller must remember the end. `name` is that of the call.
@@ -140,7 +153,11 @@ impl Reader {
                 other => malformed(other),
             })?;
             return Poll::Ready(match frame {
-                Some((wire::KIND_ITEM, body)) => Ok(Some(Item { body, checksum: self.checksum })),
+                Some((wire::KIND_ITEM, body)) => {
+                    let is_first = std::mem::take(&mut self.is_first);
+                    let following = if is_first { Bytes::new() } else { self.buffer.take_all_of(wire::KIND_ITEM) };
+                    Ok(Some(Item { body, following, checksum: self.checksum }))
+                }
                 Some((wire::KIND_CHECKSUM, body)) => {
                     self.checksum = wire::read_item_checksum(body).map_err(malformed)?;
                     continue;

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use cluster_types::envelope::{self, HEADER_LEN};
 use futures_util::stream::Stream;
 use serde::Serialize;
@@ -18,12 +18,13 @@ use super::frames::{Item, Outgoing, SHARED_LEN_MIN};
 use super::{ITEM_LEN_MAX, StreamingCall};
 use crate::message::Checksum;
 use crate::message::encoding::Encoding;
-use crate::typed::{Decode, TypedError, decode_named, encode_into, mark_in};
+use crate::typed::{TypedError, decode_marked, encode_into, mark_in};
 use crate::wire;
+use crate::wire::frame::first_frame;
 
 /// What the two halves of a caller or of a handler share.
 pub(super) trait Side: Send + Sync {
-    fn poll_send(&self, cx: &Context<'_>, frame: &mut Outgoing) -> Poll<Result<(), CallError>>;
+    fn poll_send(&self, cx: &Context<'_>, frame: &mut Outgoing<'_>) -> Poll<Result<(), CallError>>;
 
     /// Repeats the end, once it has returned one.
     fn poll_item(&self, cx: &Context<'_>) -> Poll<Result<Option<Item>, CallError>>;
@@ -43,18 +44,25 @@ pub(super) trait Side: Send + Sync {
 pub(super) fn halves<C: StreamingCall, S, R: Serialize + DeserializeOwned>(
     side: Arc<dyn Side>,
 ) -> (ItemSender<S>, ItemReceiver<R>) {
+    let name = C::name();
+    let mark = mark_in(name, C::ENCODING);
     let sender = ItemSender {
         side: Arc::clone(&side),
-        mark: mark_in(C::name(), C::ENCODING),
+        mark,
         buffer: Vec::new(),
         encoding: C::ENCODING,
         checksum: Some(None),
         is_finished: false,
         of: PhantomData,
     };
-    let decode: Decode<R> = |body, checksum| decode_named(C::name(), C::ENCODING, body, checksum);
-    (sender, ItemReceiver { side, decode, has_yielded_error: false })
+    let decode: Decode<R> = |mark, name, body, checksum| decode_marked(mark, name, C::ENCODING, body, checksum);
+    let receiver =
+        ItemReceiver { side, decode, mark, name, frames: Bytes::new(), checksum: None, has_yielded_error: false };
+    (sender, receiver)
 }
+
+/// Makes an item of a call's mark and name, a body and its checksum.
+type Decode<T> = fn([u8; 2], &'static str, &[u8], Option<Checksum>) -> Result<T, TypedError>;
 
 /// Sends this side's items.
 ///
@@ -90,15 +98,18 @@ impl<T: Serialize> ItemSender<T> {
     /// # Cancel safety
     /// Not cancel safe: the item may have been sent, or a part of it, and then every later `send` fails.
     pub async fn send(&mut self, item: &T) -> Result<(), CallError> {
-        let (frame, checksum) = self.encode(item).inspect_err(|_| self.side.note_unsendable())?;
-        let mut frame = Outgoing::new(frame);
+        let (start, checksum) = self.encode(item).inspect_err(|_| self.side.note_unsendable())?;
+        let long =
+            (self.buffer.len() >= SHARED_LEN_MIN).then(|| Bytes::from(std::mem::take(&mut self.buffer)).slice(start..));
+        let mut frame = long.as_ref().map_or_else(|| Outgoing::copied(&self.buffer[start..]), Outgoing::shared);
         poll_fn(|cx| self.side.poll_send(cx, &mut frame)).await?;
         self.checksum = Some(checksum);
         Ok(())
     }
 
-    /// The item's frame, behind that of its checksum if that is new, and the checksum.
-    fn encode(&mut self, item: &T) -> Result<(Bytes, Option<Checksum>), CallError> {
+    /// Leaves the item's frame in the buffer, behind that of its checksum if that is new. Returns where they begin, and
+    /// the checksum.
+    fn encode(&mut self, item: &T) -> Result<(usize, Option<Checksum>), CallError> {
         const BODY_START: usize = wire::CHECKSUM_FRAME_LEN + HEADER_LEN;
         let mut bytes = std::mem::take(&mut self.buffer);
         bytes.resize(BODY_START, 0);
@@ -117,11 +128,8 @@ impl<T: Serialize> ItemSender<T> {
             bytes[..start].copy_from_slice(&frame);
             start = 0;
         }
-        if bytes.len() >= SHARED_LEN_MIN {
-            return Ok((Bytes::from(bytes).slice(start..), checksum));
-        }
         self.buffer = bytes;
-        Ok((Bytes::copy_from_slice(&self.buffer[start..]), checksum))
+        Ok((start, checksum))
     }
 
     /// Says that all items have been sent. A handler needs this only in another task.
@@ -143,6 +151,11 @@ impl<T> Drop for ItemSender<T> {
 pub struct ItemReceiver<T> {
     side: Arc<dyn Side>,
     decode: Decode<T>,
+    mark: [u8; 2],
+    name: &'static str,
+    /// Those of the next items, and their checksum.
+    frames: Bytes,
+    checksum: Option<Checksum>,
     /// Whether it has done so as a `Stream`.
     has_yielded_error: bool,
 }
@@ -165,10 +178,24 @@ impl<T> ItemReceiver<T> {
         poll_fn(|cx| self.poll_item(cx)).await
     }
 
-    fn poll_item(&self, cx: &Context<'_>) -> Poll<Result<Option<T>, CallError>> {
-        let Some(Item { body, checksum }) = ready!(self.side.poll_item(cx))? else { return Poll::Ready(Ok(None)) };
-        let item = (self.decode)(&body, checksum).inspect_err(|error| self.side.note_unreadable(error))?;
-        Poll::Ready(Ok(Some(item)))
+    fn poll_item(&mut self, cx: &Context<'_>) -> Poll<Result<Option<T>, CallError>> {
+        let decoded = if let Some((_, body)) = first_frame(&self.frames) {
+            let decoded = (self.decode)(self.mark, self.name, body, self.checksum);
+            self.frames.advance(HEADER_LEN + body.len());
+            decoded
+        } else {
+            // So that the reader can use its buffer again.
+            self.frames = Bytes::new();
+            let Some(item) = ready!(self.side.poll_item(cx))? else { return Poll::Ready(Ok(None)) };
+            self.frames = item.following;
+            self.checksum = item.checksum;
+            (self.decode)(self.mark, self.name, &item.body, self.checksum)
+        };
+        if let Err(error) = &decoded {
+            self.frames = Bytes::new();
+            self.side.note_unreadable(error);
+        }
+        Poll::Ready(Ok(Some(decoded?)))
     }
 }
 

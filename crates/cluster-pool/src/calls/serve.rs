@@ -176,7 +176,8 @@ impl Call {
             Err(CallEnd::Panicked(_)) => (CloseCode::FAILED, "the handler panicked"),
             Err(_) => return self.context.note_call_end(CallEnd::Cancelled),
         };
-        let mut outcome = Outgoing::new(wire::refusal(code, words));
+        let outcome = wire::refusal(code, words);
+        let mut outcome = Outgoing::copied(&outcome);
         let has_lost_caller = self.served.end_items(code == CloseCode::DONE);
         self.context.note_call_end(match handled {
             // The handler has only passed on the error of its stream.
@@ -345,7 +346,7 @@ impl Served {
     }
 
     /// Writes the outcome, and then keeps the link in use until the caller has everything.
-    fn poll_outcome(&self, cx: &task::Context<'_>, outcome: &mut Outgoing) -> Poll<()> {
+    fn poll_outcome(&self, cx: &task::Context<'_>, outcome: &mut Outgoing<'_>) -> Poll<()> {
         let (mut state, cx) = (self.state.lock(), &mut self.wakers.enter(Waiter::Server, cx));
         if !state.has_outcome {
             if ready!(state.writer.poll_frame(cx, outcome)).is_err() {
@@ -359,7 +360,7 @@ impl Served {
 }
 
 impl Side for Served {
-    fn poll_send(&self, cx: &task::Context<'_>, frame: &mut Outgoing) -> Poll<Result<(), CallError>> {
+    fn poll_send(&self, cx: &task::Context<'_>, frame: &mut Outgoing<'_>) -> Poll<Result<(), CallError>> {
         let (mut state, cx) = (self.state.lock(), &mut self.wakers.enter(Waiter::Sender, cx));
         if state.is_over {
             return Poll::Ready(Err(CallError::ended()));

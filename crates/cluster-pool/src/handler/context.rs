@@ -134,6 +134,40 @@ impl Context {
         }))
     }
 
+    /// Makes the context of a message that of the next one from the same sender, unless its handler has kept a clone.
+    /// Returns the headers in that case.
+    pub(crate) fn renew(&mut self, channel: Channel, headers: Headers) -> Result<(), Headers> {
+        let Some(inner) = Arc::get_mut(&mut self.0) else { return Err(headers) };
+        // Each field is named, so that a new one is not forgotten here.
+        let Inner {
+            work: _,
+            node: _,
+            from: _,
+            deadline: _,
+            owner: _,
+            abandoned: _,
+            is_abandoned: _,
+            outlives_caller: _,
+            reply_checksum: _,
+            call_end: _,
+            channel: own_channel,
+            headers: own_headers,
+            request_checksum,
+            is_detached,
+            is_self_queued,
+            guard,
+            end,
+        } = inner;
+        *own_channel = channel;
+        *own_headers = headers;
+        *request_checksum.get_mut() = 0;
+        *is_detached.get_mut() = false;
+        *is_self_queued.get_mut() = false;
+        *guard = OnceLock::new();
+        *end = Mutex::new(End::NotYet(None));
+        Ok(())
+    }
+
     /// The sender, by its certificate.
     #[must_use]
     pub fn node(&self) -> &NodeId {

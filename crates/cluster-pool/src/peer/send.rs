@@ -49,8 +49,17 @@ impl Peer {
     /// Safe: a message whose ticket was not returned was not queued. With [`Overflow::Wait`] the caller loses its
     /// position among those that wait.
     #[expect(clippy::result_large_err, reason = "it is the caller's own message")]
-    pub async fn send(&self, message: Message) -> Result<Ticket, Rejected> {
-        let Ok(queued) = self.queue(Flow::of(&message), None, None, async { Ok::<_, Infallible>(message) }).await;
+    pub async fn send(&self, mut message: Message) -> Result<Ticket, Rejected> {
+        // While nobody waits, a message that finds room needs no position. Any other is tried again below.
+        if message.compression.is_none() && self.shared().flow_order.len() == 0 {
+            match self.enqueue(message, None, None, None) {
+                Ok(ticket) => return Ok(ticket),
+                Err(rejected) => message = rejected.message,
+            }
+        }
+        let flow = Flow::of(&message);
+        // Boxed, so that the callers above do not move its large state.
+        let Ok(queued) = Box::pin(self.queue(flow, None, None, async { Ok::<_, Infallible>(message) })).await;
         queued
     }
 

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::{Router, add, decompression};
 use crate::flow::read_budget::Share;
+use crate::handler::context::Context;
 use crate::handler::delivery_log::DeliveryLog;
 use crate::handler::inbox::InboxEntry;
 use crate::link::{Link, LinkStream};
@@ -66,6 +67,7 @@ pub(super) async fn serve(
         last_number: 0,
         unreported: 0,
         unwritten: Bytes::new(),
+        context: None,
     };
     lane.run().await;
 }
@@ -85,6 +87,8 @@ struct Lane<'a> {
     unreported: u64,
     /// The rest of a report whose writing was interrupted.
     unwritten: Bytes,
+    /// That of the last message of this batch, for the next.
+    context: Option<Context>,
 }
 
 impl Lane<'_> {
@@ -147,13 +151,14 @@ impl Lane<'_> {
     /// Handles one message, and those that have arrived with it.
     async fn handle_batch(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
         let began = Instant::now();
+        let deliveries = Arc::clone(&self.deliveries);
         let (mut next, mut taken) = (Some((kind, body)), 0);
         while let Some((kind, body)) = next {
             if self.link.is_dead() {
                 // The sender has given up on this lane, and may be sending the messages again elsewhere.
                 return Err(gone());
             }
-            self.handle_frame(kind, body).await?;
+            self.handle_frame(&deliveries, kind, body).await?;
             taken += 1;
             if taken >= ACK_BATCH_MAX || began.elapsed() >= ACK_DELAY_MAX {
                 break;
@@ -164,6 +169,7 @@ impl Lane<'_> {
                 next => next?,
             };
         }
+        self.context = None;
         Ok(())
     }
 
@@ -179,7 +185,7 @@ impl Lane<'_> {
     }
 
     /// Handles one frame to its end: until its handler has returned, or the inbox has it.
-    async fn handle_frame(&mut self, kind: u16, body: Bytes) -> Result<(), FrameError> {
+    async fn handle_frame(&mut self, deliveries: &DeliveryLog, kind: u16, body: Bytes) -> Result<(), FrameError> {
         // Holds the memory until the message is handled or taken from the inbox.
         let mut reservation = self.reader.take_reservation();
         if kind == wire::KIND_NUMBER {
@@ -219,8 +225,8 @@ impl Lane<'_> {
         // `takes` is also true for any message with the `ADMIN_HEADER` of operators' tools, which must not reach the
         // inbox. `handle_message` refuses it if it has no handler.
         if self.router.0.messages.takes(channel, &received.headers) {
-            let (router, deliveries) = (self.router, Arc::clone(&self.deliveries));
-            let context = router.context(self.link, channel, received.headers.clone(), None);
+            let router = self.router;
+            let context = self.context_for(&received);
             // No `enter` is needed: this lane reads nothing, and a later link's lane waits, until the guard has settled
             // the message.
             let handling = deliveries.handle(number);
@@ -232,6 +238,7 @@ impl Lane<'_> {
                 never = self.keep_reporting() => match never {},
             };
             handling.ended(detail);
+            self.context = Some(context);
             return Ok(());
         }
         let arrived = InboxEntry { received, number, deliveries: Arc::clone(&self.deliveries), _held: reservation };
@@ -241,7 +248,6 @@ impl Lane<'_> {
         };
         // Entered before the application can take the message. If the lane ends during the wait for room, the guard
         // takes the number back, so that the repeated message counts as new.
-        let deliveries = Arc::clone(&self.deliveries);
         let entering = deliveries.enter(number);
         let put = self.while_reporting(inbox.put(arrived)).await?;
         entering.arrived();
@@ -250,6 +256,15 @@ impl Lane<'_> {
             Err(back) => self.reject(&back),
         }
         Ok(())
+    }
+
+    fn context_for(&mut self, received: &Received) -> Context {
+        let headers = received.headers.clone();
+        let renewed = match self.context.take() {
+            Some(mut context) => context.renew(received.channel, headers).map(|()| context),
+            None => Err(headers),
+        };
+        renewed.unwrap_or_else(|headers| self.router.context(self.link, received.channel, headers, None))
     }
 
     /// Waits for a future and meanwhile reports outcomes. Drops it if the link ends or another lane takes over.

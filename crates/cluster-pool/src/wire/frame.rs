@@ -119,6 +119,9 @@ const FIRST_READ: usize = 512;
 /// The least room for each later read.
 const FURTHER_READS: usize = 4 * 1024;
 
+/// While reads fill their room, it doubles up to this. A short frame that is kept holds its whole buffer.
+const BUSY_READS: usize = 32 * 1024;
+
 /// A frame up to this length shares the reader's buffer. A longer one takes the buffer with it, because a reader that
 /// went on sharing it would keep that memory for as long as its stream.
 const SHARED_MAX: usize = 64 * 1024;
@@ -162,6 +165,8 @@ pub(crate) struct FrameBuffer {
     read: BytesMut,
     /// Bytes to skip as they come.
     to_skip: usize,
+    /// The room for the next read, while reads are long.
+    room: usize,
     /// Memory reserved for the next frame.
     reservation: Option<Reservation>,
     /// Where the buffers of long frames come from, if they are reused. Only those of frames above `SHARED_MAX` return.
@@ -201,6 +206,18 @@ impl FrameBuffer {
             None => frame.freeze(),
         };
         Ok(Some((kind, frame.slice(HEADER_LEN..HEADER_LEN + len))))
+    }
+
+    /// The frames of this kind that come next and have arrived in full, as they are. Call it right after taking a frame.
+    pub(crate) fn take_all_of(&mut self, kind: u16) -> Bytes {
+        let mut len = 0;
+        while let Some((found, body)) = first_frame(&self.read[len..])
+            && found == kind
+            && body.len() <= SHORT_LEN_MAX
+        {
+            len += HEADER_LEN + body.len();
+        }
+        if len == 0 { Bytes::new() } else { self.read.split_to(len).freeze() }
     }
 
     /// The kind and length of the next frame, once they are known. It first discards what has arrived of a skipped
@@ -282,7 +299,12 @@ impl FrameBuffer {
     ) -> Poll<io::Result<bool>> {
         // Room for a small frame. A large one makes the buffer grow as it arrives.
         self.read.reserve(if self.read.capacity() == 0 { FIRST_READ } else { FURTHER_READS });
+        // A long frame has its room already, and would be copied.
+        if self.read.len() <= SHORT_LEN_MAX && self.read.capacity() - self.read.len() < self.room / 2 {
+            self.read.reserve(self.room);
+        }
         let read = std::task::ready!(pin!(from.read_buf(&mut self.read)).poll(cx))?;
+        self.room = if read >= FURTHER_READS { BUSY_READS.min(2 * read) } else { 0 };
         Poll::Ready(Ok(read > 0))
     }
 
@@ -341,6 +363,14 @@ impl FrameBuffer {
             self.read.reserve(missing.min(READ_AHEAD) + FURTHER_READS);
         }
     }
+}
+
+/// The kind and the body of the frame that these bytes begin with, if it is whole.
+#[inline]
+pub(crate) fn first_frame(bytes: &[u8]) -> Option<(u16, &[u8])> {
+    let (header, rest) = bytes.split_first_chunk()?;
+    let (kind, len) = envelope::parse_header(*header, rest.len()).ok()?;
+    Some((kind, &rest[..len]))
 }
 
 /// Memory allocated for a long message beyond what has arrived.

@@ -36,6 +36,9 @@ const ACK_LEN_MAX: usize = 8 * 1024;
 /// Bytes of messages that are handed to a lane at once.
 const BATCH_BYTES_MAX: u64 = 32 * 1024;
 
+/// A batch gets room for all those bytes once it has so many messages.
+const RESERVE_AFTER: usize = 4;
+
 /// A lane's progress.
 #[derive(Debug)]
 pub(super) enum Step {
@@ -141,6 +144,10 @@ impl Lane {
             self.batch.extend_from_slice(&frame);
         }
         self.next_number = number + 1;
+        // A batch that grew by doubling would be copied as much again.
+        if self.writing.len() == RESERVE_AFTER {
+            self.batch.reserve(usize::try_from(BATCH_BYTES_MAX).unwrap_or(0));
+        }
         let before = self.batch.len();
         // It may have been packed for an earlier process of the peer, and this one may support fewer formats. Then it
         // is unpacked here, or sent as it is if that fails.
