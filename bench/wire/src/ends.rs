@@ -117,9 +117,18 @@ impl Ends {
 
     pub(crate) fn measure(&mut self, load: Load) -> Result<Block> {
         let (cpu_before, began) = (self.cpu_time()?, Instant::now());
-        writeln!(self.caller.child.stdin.as_mut().context("no input")?, "{load}")?;
-        let outcome = self.caller.read_line()?.parse()?;
+        self.begin(load)?;
+        let outcome = self.finish()?;
         Ok(Block { wall: began.elapsed(), cpu: self.cpu_time()? - cpu_before, outcome })
+    }
+
+    pub(crate) fn begin(&mut self, load: Load) -> Result<()> {
+        Ok(writeln!(self.caller.child.stdin.as_mut().context("no input")?, "{load}")?)
+    }
+
+    /// Waits for the load that has begun.
+    pub(crate) fn finish(&mut self) -> Result<Outcome> {
+        self.caller.read_line()?.parse()
     }
 
     fn cpu_time(&self) -> Result<Duration> {

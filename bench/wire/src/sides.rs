@@ -2,6 +2,7 @@
 
 mod grpc;
 mod links;
+mod sealed;
 mod tls;
 
 use std::any::Any;
@@ -20,6 +21,8 @@ use crate::ends::Role;
 pub(crate) const CHUNK_LEN: usize = 256 * 1024;
 static CHUNK: [u8; CHUNK_LEN] = [7; CHUNK_LEN];
 
+const LARGE_FRAME_LEN: u32 = 1 << 20;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Side {
     /// A complete node with its defaults.
@@ -28,8 +31,12 @@ pub(crate) enum Side {
     Grpc,
     /// tonic over mutual TLS.
     Tonic,
+    /// The same with frames of 1 MiB instead of 16 KiB.
+    LargeFrames,
     /// Mutual TLS over TCP, with a connection for each call in flight.
     Rustls,
+    /// The same with records that are sealed in place, which is the limit.
+    Sealed,
 }
 
 #[async_trait]
@@ -59,8 +66,10 @@ impl Side {
     pub(crate) async fn serve(self, port: u16, dir: &Path) -> Result<Box<dyn Any>> {
         Ok(match self {
             Self::Links | Self::Grpc => Box::new(links::serve(port, dir).await?),
-            Self::Tonic => Box::new(grpc::serve(port, dir)?),
+            Self::Tonic => Box::new(grpc::serve(port, dir, None)?),
+            Self::LargeFrames => Box::new(grpc::serve(port, dir, Some(LARGE_FRAME_LEN))?),
             Self::Rustls => Box::new(tls::serve(port, dir).await?),
+            Self::Sealed => Box::new(sealed::serve(port).await?),
         })
     }
 
@@ -68,8 +77,10 @@ impl Side {
         Ok(match self {
             Self::Links => Arc::new(links::connect(port, dir).await?),
             Self::Grpc => Arc::new(grpc::over_links(links::connect(port, dir).await?)),
-            Self::Tonic => Arc::new(grpc::connect(port, dir).await?),
+            Self::Tonic => Arc::new(grpc::connect(port, dir, None).await?),
+            Self::LargeFrames => Arc::new(grpc::connect(port, dir, Some(LARGE_FRAME_LEN)).await?),
             Self::Rustls => Arc::new(tls::Pool::new(port, dir)?),
+            Self::Sealed => Arc::new(sealed::Pool::new(port)),
         })
     }
 }

@@ -50,14 +50,22 @@ struct Bench<'a> {
     network: &'a Network,
     /// Links come first, and tonic second.
     contenders: Vec<Contender>,
+    /// Another program, with plain TCP.
+    rival: Ends,
     rows: &'a str,
 }
 
 pub(crate) fn print(plan: &Plan) -> Result<()> {
     let (network, dir, own) = (Network::create()?, tempfile::tempdir()?, std::env::current_exe()?);
     sides::prepare(dir.path())?;
-    let today =
-        [("links", Side::Links), ("tonic", Side::Tonic), ("gRPC on links", Side::Grpc), ("rustls", Side::Rustls)];
+    let today = [
+        ("links", Side::Links),
+        ("tonic", Side::Tonic),
+        ("gRPC on links", Side::Grpc),
+        ("tonic, 1 MiB frames", Side::LargeFrames),
+        ("rustls", Side::Rustls),
+        ("limit", Side::Sealed),
+    ];
     let released = plan.released.iter().map(|program| ("released links", Side::Links, program));
     let mut contenders = Vec::new();
     for ((name, side, program), port) in
@@ -65,7 +73,8 @@ pub(crate) fn print(plan: &Plan) -> Result<()> {
     {
         contenders.push(Contender { name, ends: Ends::start(&network, program, side, port, dir.path())? });
     }
-    let mut bench = Bench { network: &network, contenders, rows: &plan.rows };
+    let rival = Ends::start(&network, &own, Side::Sealed, 7_100, dir.path())?;
+    let mut bench = Bench { network: &network, contenders, rival, rows: &plan.rows };
     for part in Part::value_variants().iter().filter(|part| plan.part.is_none_or(|only| only == **part)) {
         println!("## {}\n", part.to_possible_value().and_then(|it| it.get_help().cloned()).unwrap_or_default());
         network.set_offloads(*part != Part::Software)?;
@@ -135,11 +144,29 @@ impl Bench<'_> {
             let (network, chunks) = (self.network, mbit as usize * 100_000 / CHUNK_LEN);
             let load = Load::Transfer { sender: Role::Caller, chunks };
             network.limited(Role::Caller, mbit, || self.transfer_rows(&format!("transfer at {mbit} Mbit/s"), load))?;
+            let name = format!("transfer beside another TCP flow at {mbit} Mbit/s, MB/s");
+            network.limited(Role::Caller, mbit, || self.rivalled_row(&name, chunks))?;
             for sender in [Role::Caller, Role::Server] {
                 let name = format!("64 B beside the {}'s transfer at {mbit} Mbit/s", word(&sender));
                 network.limited(sender, mbit, || self.latency_rows(&name, Load::Beside { sender, chunks }))?;
             }
         }
+        Ok(())
+    }
+
+    /// The other flow has four times the bytes, so a transfer that gets less than a fifth outlasts it, which flatters that.
+    fn rivalled_row(&mut self, name: &str, chunks: usize) -> Result<()> {
+        if !name.contains(self.rows) {
+            return Ok(());
+        }
+        let mut rates = Vec::new();
+        for contender in &mut self.contenders {
+            self.rival.begin(Load::Transfer { sender: Role::Caller, chunks: 2 * chunks })?;
+            let block = contender.ends.measure(Load::Transfer { sender: Role::Caller, chunks: chunks / 2 })?;
+            self.rival.finish()?;
+            rates.push(megabytes_per_s(&block));
+        }
+        print_row(name, &rates);
         Ok(())
     }
 

@@ -78,9 +78,10 @@ fn identity(dir: &Path) -> Result<(Identity, Certificate)> {
     Ok((Identity::from_pem(&certificate, key), Certificate::from_pem(certificate)))
 }
 
-pub(super) fn serve(port: u16, dir: &Path) -> Result<JoinSet<()>> {
+pub(super) fn serve(port: u16, dir: &Path, frame_len: Option<u32>) -> Result<JoinSet<()>> {
     let (identity, trusted) = identity(dir)?;
     let server = Server::builder()
+        .max_frame_size(frame_len)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .tls_config(ServerTlsConfig::new().identity(identity).client_ca_root(trusted))?
@@ -96,10 +97,11 @@ pub(super) struct Client<T> {
     _member: Option<Member>,
 }
 
-pub(super) async fn connect(port: u16, dir: &Path) -> Result<Client<Channel>> {
+pub(super) async fn connect(port: u16, dir: &Path, frame_len: Option<u32>) -> Result<Client<Channel>> {
     let (identity, trusted) = identity(dir)?;
     let endpoint = Channel::from_shared(format!("https://{}", Role::Server.at(port)))?
         .tcp_nodelay(true)
+        .max_frame_size(frame_len)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .tls_config(ClientTlsConfig::new().identity(identity).ca_certificate(trusted).domain_name(tls::NAME))?;

@@ -1,4 +1,4 @@
-//! Mutual TLS over TCP with almost no protocol, as the limit of what the others could reach.
+//! Mutual TLS over TCP with almost no protocol.
 
 use std::net::SocketAddr;
 use std::path::Path;
