@@ -38,7 +38,7 @@ pub struct SwimConfig {
     /// Default: `30s`. Range: `10ms` to `3650d`.
     pub sync_interval: Duration,
     /// Whether to hold idle TCP connections, through which a member's kernel reports its crash within milliseconds.
-    /// Without them, detection takes the failure timeout, and the node does not accept the TCP fallback either.
+    /// Without them, detection takes the failure timeout, and the node accepts no TCP for its links either.
     /// Default: `true`. Range: `true` or `false`.
     pub lifelines: bool,
     /// How long a member has to answer after observers on two machines have learnt from its kernel that it has crashed.

@@ -12,14 +12,16 @@ mod model;
 mod nat;
 mod rules;
 mod socket;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use cluster_pool::QuicTransport;
 use cluster_types::Seed;
 use cluster_types::sync::Mutex;
 use quinn::udp::EcnCodepoint;
@@ -57,6 +59,8 @@ struct Port {
     inbox: VecDeque<Packet>,
     inbox_bytes: usize,
     reader: Option<Waker>,
+    /// Takes the TCP connections of carriers.
+    listener: Weak<QuicTransport>,
 }
 
 /// Counts of what happened to packets so far.
@@ -77,6 +81,8 @@ pub struct NetStats {
     pub astray: u64,
     /// Packets dropped because the inbox was full.
     pub overflowed: u64,
+    /// Bytes written to the TCP connections that carry large traffic. The other counts leave them out.
+    pub carried_bytes: u64,
 }
 
 /// How many packets are kept per host for [`SimNet::echo`].
@@ -99,6 +105,7 @@ struct Net {
     rules: Rules,
     nat: nat::Translations,
     forged: kernels::Forged,
+    streams: streams::Streams,
     /// The hosts whose kernels say nothing until they bind a socket again.
     powered_off: BTreeSet<usize>,
     /// The last packets that each host sent.
@@ -141,6 +148,7 @@ impl SimNet {
             rules: Rules::default(),
             nat: nat::Translations::default(),
             forged: kernels::Forged::default(),
+            streams: streams::Streams::default(),
             powered_off: BTreeSet::new(),
             recent: HashMap::new(),
             held: Vec::new(),

@@ -4,6 +4,7 @@ mod binding;
 mod config;
 mod connection;
 mod connection_ids;
+mod descriptors;
 mod detour;
 mod dialling;
 mod fault;
@@ -38,6 +39,8 @@ use quinn::{AsyncUdpSocket, Endpoint, Runtime, VarInt};
 
 pub use config::{Congestion, OverTcp, QuicConfig, UnixTime};
 #[doc(hidden)]
+pub use connection::carrier::{CarrierNetwork, CarrierSocket, check_record};
+#[doc(hidden)]
 pub use socket::BufferShortage;
 pub use socket::tunnels::MAGIC as OVER_TCP_WORD;
 #[doc(hidden)]
@@ -48,6 +51,7 @@ use crate::spawn::Spawner;
 use crate::transport::{
     CloseCode, ConnectError, Connection, Incoming, LinkClass, Silence, Transport, TransportDrops, Way,
 };
+use connection::carrier::{self, Carriers, Tcp};
 use connection::{Common, QuicConnection};
 use detour::Detours;
 use dialling::first_answered;
@@ -139,6 +143,7 @@ impl QuicTransport {
         let runtime = Arc::new(tasks::At::current());
         let tunnels = Some(socket.tunnels().clone());
         let (transport, task) = Self::assemble(Arc::clone(&socket) as _, tunnels, runtime, config, credentials)?;
+        transport.dial_carriers_over(Arc::new(Tcp(Arc::clone(&socket))));
         Ok(Self { receiver: Some(Receiver { socket, task }), threads, ..transport })
     }
 
@@ -192,6 +197,7 @@ impl QuicTransport {
             tunnels,
             served: Mutex::default(),
             clients: Arc::default(),
+            carriers: Arc::new(Carriers::new(&tasks, credentials.provider())),
         });
         let transport = Self {
             endpoint,
@@ -221,12 +227,40 @@ impl QuicTransport {
         self.receiver.as_ref().map(|receiver| receiver.socket.buffer_shortage()).unwrap_or_default()
     }
 
-    /// Accepts a TCP connection that begins with [`OVER_TCP_WORD`], and takes packets from it. Useful if a TCP listener
-    /// has the same port number as this transport's UDP socket.
+    /// Lets links dial their carriers over this network, unless TCP is turned off. A bound transport has the system's.
+    #[doc(hidden)]
+    pub fn dial_carriers_over(&self, network: Arc<dyn CarrierNetwork>) {
+        if self.common.config.tcp != OverTcp::Never {
+            self.common.carriers.dial_over(network);
+        }
+    }
+
+    /// Accepts a connection of such a network.
+    #[doc(hidden)]
+    pub fn take_carrier(&self, socket: Box<dyn CarrierSocket>) {
+        self.common.carriers.accept(socket);
+    }
+
+    /// Says that a TCP listener with this transport's port number calls [`take_tcp`](Self::take_tcp). Members that dial
+    /// this transport from now on may then send large traffic over TCP, which costs less CPU time.
+    pub fn expect_tcp(&self) {
+        self.common.carriers.note_listening();
+    }
+
+    /// Accepts a TCP connection that begins with [`OVER_TCP_WORD`], which brings packets or a link's large traffic.
+    /// Useful if a TCP listener has the same port number as this transport's UDP socket.
     pub fn take_tcp(&self, stream: std::net::TcpStream) {
         let Some(Receiver { socket, .. }) = &self.receiver else { return };
         if self.common.config.tcp == OverTcp::Never {
             return;
+        }
+        // A carrier's greeting is one write, whereas a tunnel sends only the word until that is answered.
+        let mut first = [0xff; carrier::PREFIX.len()];
+        if stream.set_nonblocking(true).and_then(|()| stream.peek(&mut first)).is_ok() && first == carrier::PREFIX {
+            return match Tcp(Arc::clone(socket)).adopt(stream) {
+                Ok(socket) => self.take_carrier(socket),
+                Err(error) => tracing::debug!(%error, "a carrier was refused"),
+            };
         }
         let (tunnels, own, common) = (socket.tunnels().clone(), self.local_addr, Arc::clone(&self.common));
         self.tasks.spawn(Box::pin(async move {

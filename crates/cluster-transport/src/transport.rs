@@ -79,6 +79,9 @@ pub trait SendHalf: AsyncWrite + Send + Sync + Unpin {
     /// [`Connection::shares_credit`].
     #[doc(hidden)]
     fn share_credit(&mut self) {}
+    /// Keeps the stream off the link's carrier, where its many small items could wait behind large ones.
+    #[doc(hidden)]
+    fn avoid_carrier(&mut self) {}
     /// Writes the front of `bytes`, and takes it off. Unlike with `poll_write`, the transport need not copy it.
     fn poll_write_shared(&mut self, cx: &mut Context<'_>, bytes: &mut Bytes) -> Poll<std::io::Result<()>> {
         Pin::new(self).poll_write(cx, bytes).map(|written| match written? {
@@ -135,13 +138,17 @@ pub struct PathStats {
     pub lost: u64,
     /// How often this side slowed down because of losses.
     pub slowed: u64,
+    /// Whether large writes go over a TCP connection of their own now, which is called a carrier.
+    pub has_carrier: bool,
+    /// Bytes sent over carriers. The other numbers leave them out.
+    pub carried: u64,
 }
 
 impl PathStats {
     /// For transports that have such numbers.
     #[must_use]
     pub const fn new(window: u64, mtu: u16, [sent, lost, slowed]: [u64; 3]) -> Self {
-        Self { window, mtu, sent, lost, slowed }
+        Self { window, mtu, sent, lost, slowed, has_carrier: false, carried: 0 }
     }
 }
 

@@ -71,6 +71,9 @@ impl TcpPort {
             let Some(port) = port.upgrade() else { return };
             visitors = port.listen().ok().inspect(|_| tracing::info!(addr = %port.addr, "listening on TCP now"));
         };
+        if let Some(transport) = transport.upgrade() {
+            transport.expect_tcp();
+        }
         loop {
             match (visitors.next().await, transport.upgrade()) {
                 (_, None) => return,

@@ -306,6 +306,10 @@ impl SendHalf for WatchedSend {
         self.half.set_priority(priority);
     }
 
+    fn avoid_carrier(&mut self) {
+        self.half.avoid_carrier();
+    }
+
     fn share_credit(&mut self) {
         self.half.share_credit();
     }

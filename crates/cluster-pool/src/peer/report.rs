@@ -103,12 +103,15 @@ impl fmt::Display for PeerReport {
             write!(f, ", round trip {:.1} ms", rtt.as_secs_f64() * 1e3)?;
         }
         writeln!(f)?;
-        if let Some(PathStats { window, mtu, sent, lost, .. }) = self.path {
+        if let Some(PathStats { window, mtu, sent, lost, has_carrier, carried, .. }) = self.path {
             let lost = lost as f64 * 100.0 / sent.max(1) as f64;
             writeln!(
                 f,
                 "  its path loses {lost:.1} % of {sent} packets, carries {mtu} B per packet and {window} B in flight"
             )?;
+            if has_carrier {
+                writeln!(f, "  large traffic goes over a TCP carrier: {carried} B sent so far")?;
+            }
         }
         if let Some(error) = &self.last_error {
             writeln!(f, "  failed {} in a row, last because: {error}", counted(self.failures, "time"))?;

@@ -50,6 +50,8 @@ pub struct PeerStats {
     pub packets_sent: u64,
     /// Of these, those considered lost.
     pub packets_lost: u64,
+    /// Of the bytes sent, those that went over TCP carriers.
+    pub bytes_carried: u64,
 }
 
 /// Statistics of all data connections of a pool.
@@ -171,6 +173,7 @@ impl Counters {
                 stats.bytes_received += received;
                 stats.packets_sent += path.sent;
                 stats.packets_lost += path.lost;
+                stats.bytes_carried += path.carried;
             }
         }
         stats

@@ -51,11 +51,12 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(2);
 const UNREAD_MAX: usize = 64 * 1024;
 
 /// Serves the lane until it ends. `reader` has read the stream's first frame, which said whether the lane `is_wide`.
-pub(super) async fn serve(router: &Router, link: &Link, stream: LinkStream, reader: FrameBuffer, is_wide: bool) {
+pub(super) async fn serve(router: &Router, link: &Link, mut stream: LinkStream, reader: FrameBuffer, is_wide: bool) {
     let Some(_only) = link.claim_request_lane() else {
         router.note_violation(link, &"a second lane of requests");
         return stream.end(CloseCode::PROTOCOL);
     };
+    stream.send.avoid_carrier();
     let mut lane = Lane {
         router,
         link,

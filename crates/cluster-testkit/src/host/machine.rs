@@ -125,7 +125,7 @@ impl Machine {
         quic.unix_time = Some(Arc::clone(&self.unix_time));
         let socket = Arc::new(self.net.bind(self.index, self.addr));
         let transport = QuicTransport::over(socket, Arc::new(self.node.clone()), quic, &self.credentials)?;
-        let mut transport: Arc<dyn Transport> = Arc::new(transport);
+        let mut transport: Arc<dyn Transport> = self.net.with_tcp(transport);
         if let Some(packets) = self.witness.packets.clone() {
             transport = Tap { packets, origin: self.witness.origin, node: self.index }.on(transport);
         }

@@ -17,7 +17,7 @@ use super::{Net, SimNet};
 const PORT_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How often a kernel retransmits while a path is cut.
-const SENT_AGAIN_AFTER: Duration = Duration::from_millis(200);
+pub(super) const SENT_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// The forged messages, by observer and impersonated host.
 #[derive(Debug, Default)]
@@ -49,12 +49,12 @@ impl fmt::Debug for SimLifelines {
 
 impl Net {
     /// The host and the socket number of the process bound to an address.
-    fn process_at(&self, addr: SocketAddr) -> Option<(usize, u64)> {
+    pub(super) fn process_at(&self, addr: SocketAddr) -> Option<(usize, u64)> {
         let port = self.ports.get(&addr).filter(|port| port.bound)?;
         Some((*self.hosts.get(&addr)?, port.life))
     }
 
-    fn way(&self, from: usize, to: usize) -> Option<Duration> {
+    pub(super) fn way(&self, from: usize, to: usize) -> Option<Duration> {
         let have_power = !self.powered_off.contains(&from) && !self.powered_off.contains(&to);
         let is_open = have_power && !self.rules.is_cut(from, to) && !self.rules.is_held(from, to);
         is_open.then(|| self.rules.model(from, to).unwrap_or(&self.model).latency.highest())
@@ -81,6 +81,7 @@ impl SimNet {
         let next = net.forged.count;
         net.forged.ends.extend(pairs().map(|pair| (pair, (next, orderly))));
         net.forged.refused.extend(pairs().filter(|_| refused));
+        net.streams.reset(|from, to| pairs().any(|pair| pair == (from, to) || pair == (to, from)));
         drop(net);
         self.note_ends();
     }

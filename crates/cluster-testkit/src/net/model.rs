@@ -280,8 +280,13 @@ impl PathState {
         self.bad
     }
 
+    /// When the rate-limited link has sent all that it has.
+    pub(super) const fn free_at(&self) -> Duration {
+        self.free_at
+    }
+
     /// When a packet has left the rate-limited link, or `None` if the queue is full.
-    fn depart(&mut self, bandwidth: Option<Bandwidth>, now: Duration, len: usize) -> Option<Duration> {
+    pub(super) fn depart(&mut self, bandwidth: Option<Bandwidth>, now: Duration, len: usize) -> Option<Duration> {
         let Some(Bandwidth { bytes_per_s, queue_bytes }) = bandwidth else { return Some(now) };
         let rate = bytes_per_s.max(1) as f64;
         let begin = self.free_at.max(now);

@@ -65,6 +65,11 @@ impl Translations {
         }
     }
 
+    /// The address from which a host's new connections come.
+    pub(super) fn outer(&self, bound: SocketAddr) -> SocketAddr {
+        self.outer.get(&bound).map_or(bound, |outer| outer.addr)
+    }
+
     /// The apparent source address of a packet from one bound address to another.
     pub(super) fn source(&self, from: SocketAddr, to: SocketAddr) -> SocketAddr {
         if self.misrouted.get(&from).is_some_and(|dialled| !dialled.contains(&to)) {

@@ -38,6 +38,8 @@ pub(crate) enum Effect {
     Cut,
     /// Packets are held back until the rule is removed.
     Hold,
+    /// TCP connections move nothing, while packets of UDP pass.
+    StallTcp,
     /// The paths follow this model.
     Like(Arc<LinkModel>),
 }
@@ -101,6 +103,10 @@ impl Rules {
     /// Whether packets from one host to the other are held back.
     pub(crate) fn is_held(&self, from: usize, to: usize) -> bool {
         self.rules.iter().any(|rule| matches!(rule.effect, Effect::Hold) && rule.concerns(from, to))
+    }
+
+    pub(crate) fn stalls_tcp(&self, from: usize, to: usize) -> bool {
+        self.rules.iter().any(|rule| matches!(rule.effect, Effect::StallTcp) && rule.concerns(from, to))
     }
 
     /// The model that a rule sets for the path from one host to the other, if any. The latest rule wins.

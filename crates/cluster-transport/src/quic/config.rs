@@ -80,11 +80,12 @@ impl Congestion {
     }
 }
 
-/// When packets go over TCP.
+/// When links use TCP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
 #[non_exhaustive]
 pub enum OverTcp {
-    /// When nothing comes back over UDP, until UDP works again.
+    /// For large traffic between members on short and direct paths, and for all packets while nothing comes back over
+    /// UDP.
     #[default]
     Auto,
     /// Always, for every connection that this node dials: for networks that are known to block UDP.
@@ -135,7 +136,8 @@ pub struct QuicConfig {
     /// Wireshark. Anyone who has that file can read all traffic.
     /// Default: `false`. Range: `true` or `false`.
     pub key_log: bool,
-    /// When QUIC packets travel over TCP, to the same port. With `auto`, they do so while UDP does not get through.
+    /// When links use TCP, to the same port. With `auto`, large traffic between members does so on short and direct
+    /// paths, and all packets do while UDP does not get through.
     /// Default: `auto`. Range: `auto`, `always` or `never`.
     pub tcp: OverTcp,
     /// Dedicated threads for data links and their handlers. With 0, they run on the runtime that started the node,

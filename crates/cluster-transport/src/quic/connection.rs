@@ -1,6 +1,7 @@
 //! Implements [`Connection`] for quinn's connections.
 
 mod backlog;
+pub(super) mod carrier;
 mod client_memory;
 mod credit;
 mod halves;
@@ -36,6 +37,7 @@ use crate::transport::{
     SendHalf, Side, Way,
 };
 use backlog::{Backlog, Needs};
+use carrier::{Carrier, Carriers};
 use client_memory::Clients;
 use credit::Credit;
 use halves::{Crowd, QuicRecv, QuicSend};
@@ -56,6 +58,7 @@ pub(super) struct Common {
     /// read or write.
     pub(super) served: Mutex<BTreeMap<usize, quinn::Connection>>,
     pub(super) clients: Arc<Clients>,
+    pub(super) carriers: Arc<Carriers>,
 }
 
 /// How long a peer that came over TCP has to make a usable connection, and how often this is checked.
@@ -117,7 +120,7 @@ impl QuicConnection {
     /// A connection that this side dialled.
     pub(super) fn dialled(connected: Connected, addr: SocketAddr, common: Arc<Common>) -> Result<Self, ConnectError> {
         let mut dialled = Self::new(connected, addr, common)?;
-        dialled.start_backlog(dialled.speaks(Alpn::of(&dialled.common.judge.trust.own().role).with_credit));
+        dialled.start_backlog(dialled.speaks(Alpn::of(&dialled.common.judge.trust.own().role).with_credit), Some(addr));
         Ok(dialled)
     }
 
@@ -126,11 +129,12 @@ impl QuicConnection {
         data.is_some_and(|data| data.protocol.as_deref() == Some(protocol))
     }
 
-    fn start_backlog(&mut self, has_credit: bool) {
+    fn start_backlog(&mut self, has_credit: bool, dialled: Option<SocketAddr>) {
         let client = self.is_of_client().then(|| (self.shown.identity().uri(), &self.common.clients));
         let stream_window = self.common.config.stream_window.into();
         let is_between_members = client.is_none() && matches!(self.common.judge.trust.own().role, Role::Node(_));
-        let needs = Needs { has_credit, client, is_between_members, stream_window };
+        let carriers = &self.common.carriers;
+        let needs = Needs { has_credit, client, is_between_members, stream_window, carriers, dialled };
         self.backlog = self.task.as_ref().and_then(|task| Backlog::start(&self.connection, task, needs));
     }
 
@@ -140,6 +144,10 @@ impl QuicConnection {
 
     fn credit(&self) -> Option<&Credit> {
         self.backlog.as_ref()?.credit.as_ref()
+    }
+
+    fn carrier(&self) -> Option<&Carrier> {
+        self.backlog.as_ref()?.carrier.as_deref()
     }
 
     fn send_half(&self, stream: quinn::SendStream) -> Box<dyn SendHalf> {
@@ -162,7 +170,7 @@ impl QuicConnection {
         let alpn = Alpn::of(&accepted.shown.identity().role);
         let has_credit = accepted.speaks(alpn.with_credit);
         if has_credit || accepted.speaks(alpn.plain) {
-            accepted.start_backlog(has_credit);
+            accepted.start_backlog(has_credit, None);
             if accepted.common.tunnels.is_some() {
                 let connection = accepted.connection.clone();
                 accepted.common.served.lock().insert(connection.stable_id(), connection);
@@ -267,13 +275,16 @@ impl Connection for QuicConnection {
 
     fn bytes(&self) -> (u64, u64) {
         let stats = self.connection.stats();
-        (stats.udp_tx.bytes, stats.udp_rx.bytes)
+        let (sent, received) = self.carrier().map(Carrier::bytes).unwrap_or_default();
+        (stats.udp_tx.bytes + sent, stats.udp_rx.bytes + received)
     }
 
     fn path(&self) -> Option<PathStats> {
         let path = self.connection.stats().path;
         let counts = [path.sent_packets, path.lost_packets, path.congestion_events];
-        Some(PathStats::new(path.cwnd, path.current_mtu, counts))
+        let has_carrier = self.carrier().is_some_and(Carrier::is_open);
+        let carried = self.carrier().map_or(0, |carrier| carrier.bytes().0);
+        Some(PathStats { has_carrier, carried, ..PathStats::new(path.cwnd, path.current_mtu, counts) })
     }
 
     async fn open_bi(&self) -> Result<BiStream, ConnectionError> {
@@ -322,6 +333,9 @@ impl Connection for QuicConnection {
     }
 
     fn set_stream_limit(&self, limit: u32) {
+        if let Some(carrier) = self.carrier() {
+            carrier.note_stream_limit(limit);
+        }
         self.connection.set_max_concurrent_bi_streams(VarInt::from_u32(limit));
         let for_credit = u32::from(self.credit().is_some());
         self.connection.set_max_concurrent_uni_streams(VarInt::from_u32(uni_streams(limit) + for_credit));
@@ -336,7 +350,8 @@ impl Connection for QuicConnection {
             super::observed::inner_of(&self.connection).into_iter().for_each(window::lift);
         }
         if class == LinkClass::Bulk {
-            self.crowd.carry(|| Transfer::start(&self.connection, self.common.config.bulk_send_windows()));
+            let bounds = self.common.config.bulk_send_windows();
+            self.crowd.carry(|| Transfer::start(&self.connection, bounds, self.carrier().is_some()));
         }
         // A client's window is the same in every class, and only its backlog changes it.
         if self.is_of_client() {
@@ -363,6 +378,9 @@ impl Connection for QuicConnection {
     }
 
     fn run_on(&self, there: Arc<dyn Spawner>) {
+        if let Some(carrier) = self.carrier() {
+            carrier.run_on(&there);
+        }
         self.detour.iter().for_each(|detour| detour.receiver.move_to(&there));
         self.task.iter().for_each(|task| task.move_to(Arc::clone(&there)));
     }

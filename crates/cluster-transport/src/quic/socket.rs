@@ -5,7 +5,6 @@ mod batches;
 mod buffers;
 mod given;
 pub(super) mod outbox;
-mod queue_limit;
 mod replies;
 mod siblings;
 pub(super) mod tunnels;
@@ -25,6 +24,7 @@ use cluster_types::sync::{Mutex, RwLock};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use super::moves::moves;
@@ -87,6 +87,8 @@ pub struct NodeSocket {
     looks: AtomicU64,
     local_addr: SocketAddr,
     state: UdpSocketState,
+    /// How many packets the system takes in one call. `state` forgets this after any route's error.
+    batch_len_max: usize,
     /// The longest packet that is sent or received, in bytes.
     packet_len_max: usize,
     stats: SocketStats,
@@ -105,6 +107,8 @@ pub struct NodeSocket {
     /// The dropped packets and the delayed sends, as health has last seen them.
     shortage: Mutex<[buffers::Growing; 2]>,
     siblings: Siblings,
+    /// The runtime that receives packets. It is known to have I/O, which that of a connection need not have.
+    runtime: Mutex<Handle>,
     /// Set once a connection uses the socket, for its outbox.
     this: OnceLock<Weak<Self>>,
 }
@@ -126,6 +130,7 @@ impl NodeSocket {
             io,
             looks: AtomicU64::new(0),
             local_addr,
+            batch_len_max: state.max_gso_segments(),
             state,
             packet_len_max: ETHERNET.into(),
             stats,
@@ -138,6 +143,7 @@ impl NodeSocket {
             small,
             shortage: Mutex::default(),
             siblings,
+            runtime: Mutex::new(Handle::current()),
             this: OnceLock::new(),
         })
     }
@@ -152,6 +158,14 @@ impl NodeSocket {
     #[must_use]
     pub const fn stats(&self) -> &SocketStats {
         &self.stats
+    }
+
+    pub(super) const fn addr(&self) -> SocketAddr {
+        self.local_addr
+    }
+
+    pub(super) fn runtime(&self) -> Handle {
+        self.runtime.lock().clone()
     }
 
     /// Carries packets over TCP.
@@ -177,7 +191,7 @@ impl NodeSocket {
     fn send_shared(&self, io: &tokio::net::UdpSocket, transmit: &Transmit<'_>) -> io::Result<()> {
         match batches::send(&self.state, &io.into(), transmit) {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock && !outbox::is_busy() => {
-                self.siblings.send_on_spare(|spare| batches::send(&self.state, &spare, transmit))
+                self.siblings.send_on_spare(&io.into(), |spare| batches::send(&self.state, &spare, transmit))
             }
             other => other,
         }
@@ -224,7 +238,7 @@ impl NodeSocket {
         if let Some(current) = &mut *io {
             let socket = std::net::UdpSocket::from(socket2::SockRef::from(&**current).try_clone()?);
             *current = Arc::new(tokio::net::UdpSocket::from_std(socket)?);
-            self.siblings.watch_here();
+            *self.runtime.lock() = Handle::current();
         }
         Ok(())
     }
@@ -339,7 +353,7 @@ impl AsyncUdpSocket for NodeSocket {
         if self.tunnels.send(transmit) {
             return Ok(());
         }
-        if let Some(taken) = outbox::send(self, transmit) {
+        if let Some(taken) = outbox::send(self, io, transmit) {
             return taken;
         }
         // Tried directly each time, because the runtime that reports free space may be blocked or have ended.
@@ -391,7 +405,7 @@ impl AsyncUdpSocket for NodeSocket {
     }
 
     fn max_transmit_segments(&self) -> usize {
-        self.state.max_gso_segments()
+        self.batch_len_max
     }
 
     fn max_receive_segments(&self) -> usize {

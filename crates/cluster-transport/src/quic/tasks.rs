@@ -203,6 +203,12 @@ impl Tasks {
         Self(Arc::new(State { home, ended, next, works }))
     }
 
+    /// Unlike tokio's, this sleep follows its task to another runtime.
+    pub(super) async fn sleep(&self, span: Duration) {
+        let mut timer = self.new_timer(self.now() + span);
+        std::future::poll_fn(|cx| timer.as_mut().poll(cx)).await;
+    }
+
     /// Ends all tasks. Returns how many there were.
     pub(super) fn end(&self) -> usize {
         self.0.ended.store(true, Ordering::Release);

@@ -96,8 +96,8 @@ async fn full_streams_take_no_credit_from_others_but_a_stranger_has_only_one_win
     const WINDOW: usize = 65_536;
     let both = transports(&QuicConfig { stream_window: WINDOW as u32, ..QuicConfig::default() });
     let (here, there) = connect(&both).await;
-    // The reports of the head starts and of the window have taken 16 bytes each.
-    for (from, expected) in [(there, 3 * WINDOW), (here, WINDOW - 32)].each_ref() {
+    // The reports of the head starts and of the window, and the offer of a carrier, have taken 16 bytes each.
+    for (from, expected) in [(there, 3 * WINDOW), (here, WINDOW - 48)].each_ref() {
         let (mut streams, mut taken) = (Vec::new(), 0);
         for _ in 0..3 {
             let mut stream = from.open_uni().await.unwrap();

@@ -2,6 +2,7 @@
 
 #[cfg(target_os = "linux")]
 mod batches;
+mod carriers;
 mod questions;
 mod quinn_bug;
 mod transports;

@@ -128,6 +128,7 @@ metrics! { |m|
     pool_reuses_total Counter "" "calls that reused an existing connection" => m.pool.total.reuses;
     peer_round_trip_seconds Gauge "peer" "round-trip time to the peer on the current data connection" => m.by_peer(|peer| peer.rtt.unwrap_or_default());
     peer_bytes_sent Gauge "peer" "bytes sent to the peer on open data connections" => m.by_peer(|peer| peer.bytes_sent);
+    peer_bytes_carried Gauge "peer" "of those, the bytes that went over a TCP carrier" => m.by_peer(|peer| peer.bytes_carried);
     peer_bytes_received Gauge "peer" "bytes received from the peer on open data connections" => m.by_peer(|peer| peer.bytes_received);
     peer_packets_sent Gauge "peer" "packets sent to the peer on open data connections" => m.by_peer(|peer| peer.packets_sent);
     peer_packets_lost Gauge "peer" "packets to the peer considered lost on open data connections" => m.by_peer(|peer| peer.packets_lost);

@@ -31,7 +31,8 @@ impl Link {
     pub(crate) async fn run_request_lane(&self) {
         let requests = &self.0.requests;
         // Opening fails if the link has ended or is winding down.
-        let Ok(stream) = self.open_internal().await else { return requests.end_all(0, None) };
+        let Ok(mut stream) = self.open_internal().await else { return requests.end_all(0, None) };
+        stream.send.avoid_carrier();
         let reader = FrameBuffer::default();
         let mut lane = Lane { link: self, stream, reader, writing: Bytes::new(), written: 0, code: None };
         // A link with an open stream is never idle, so this guard takes the lane out of that count. Dropping the stream

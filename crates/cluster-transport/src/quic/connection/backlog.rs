@@ -15,6 +15,7 @@ mod reader;
 mod shares;
 mod uploads;
 
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -24,6 +25,7 @@ use std::time::{Duration, Instant};
 use cluster_types::sync::Mutex;
 use quinn::AsyncTimer;
 
+use super::carrier::{Carrier, Carriers};
 use super::client_memory::{ClientMemory, Clients};
 use super::credit::Credit;
 use super::joining::Joining;
@@ -60,6 +62,8 @@ pub(super) struct Backlog {
     memory: Option<ClientMemory>,
     /// Set between members that have our credit.
     shares: Option<Shares<Reader>>,
+    /// Set between members that have our credit, if this side can have one.
+    pub(super) carrier: Option<Arc<Carrier>>,
     pub(super) joining: Joining,
     pub(super) aborted: Aborted,
     task: Mover,
@@ -148,12 +152,15 @@ pub(super) struct Needs<'a> {
     pub(super) client: Option<(String, &'a Arc<Clients>)>,
     pub(super) is_between_members: bool,
     pub(super) stream_window: u64,
+    pub(super) carriers: &'a Arc<Carriers>,
+    /// The peer's address, if this side has dialled it.
+    pub(super) dialled: Option<SocketAddr>,
 }
 
 impl Backlog {
     /// `None` if there is nothing that it could do.
     pub(super) fn start(connection: &quinn::Connection, task: &Mover, needs: Needs<'_>) -> Option<Arc<Self>> {
-        let Needs { has_credit, client, is_between_members, stream_window } = needs;
+        let Needs { has_credit, client, is_between_members, stream_window, carriers, dialled } = needs;
         if !has_credit && client.is_none() {
             return None;
         }
@@ -169,9 +176,13 @@ impl Backlog {
         };
         let shares = is_between_members.then(|| Shares::new(stream_window, connection.side().is_client()));
         let (head_starts, waker) = (shares.as_ref().map(Shares::head_starts), Arc::clone(&has_reports).into());
+        let credit = has_credit.then(|| Credit::begin(connection, stream_window, head_starts, waker));
+        let reporter = credit.as_ref().filter(|_| is_between_members).map(|credit| &credit.reporter);
+        let carrier = reporter.and_then(|reporter| carriers.offer(connection, dialled, reporter, stream_window));
         let backlog = Arc::new(Self {
             connection: connection.clone(),
-            credit: has_credit.then(|| Credit::begin(connection, stream_window, head_starts, waker)),
+            credit,
+            carrier,
             memory,
             shares,
             joining: Joining::new(task),
@@ -191,6 +202,9 @@ impl Backlog {
     /// Makes this the backlog of a large transfer, each of whose streams has this window.
     pub(super) fn carry_transfer(&self, stripe_window: u64) {
         self.schedule.lock().is_of_transfer = true;
+        if let Some(carrier) = &self.carrier {
+            carrier.carry_transfer();
+        }
         if let Some(credit) = &self.credit
             && self.stream_window.swap(stripe_window, Ordering::Relaxed) != stripe_window
         {
@@ -266,6 +280,14 @@ impl Backlog {
     }
 }
 
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        if let Some(carrier) = &self.carrier {
+            carrier.end();
+        }
+    }
+}
+
 impl Companion for Backlog {
     /// By now, the readers that the last poll has woken have usually had their turn.
     fn before_poll(&self) {
@@ -280,7 +302,13 @@ impl Companion for Backlog {
         if let Some(credit) = &self.credit
             && self.has_reports.take()
         {
-            for (stream, claim) in credit.exchange() {
+            let news = credit.exchange();
+            if let Some(carrier) = &self.carrier {
+                for ended in news.signals.into_iter().flat_map(|signal| carrier.handle(signal)) {
+                    ended.finish_carried(&self.joining);
+                }
+            }
+            for (stream, claim) in news.claims {
                 if let Some(reader) = self.shares.as_ref().and_then(|shares| shares.route_claim(credit, stream, claim))
                 {
                     reader.handle_claim(claim);

@@ -9,7 +9,8 @@
 //! relied on, writers keep only to quinn's credit, as they do on a control link.
 //!
 //! Between members, the application's streams also share a bounded credit, which `backlog/shares.rs` explains. 0.9.0
-//! ignores the reports about that, and each stream to or from it has a whole window.
+//! ignores the reports about that, and each stream to or from it has a whole window. It also ignores the offer of a
+//! [carrier](super::carrier), and so gets no other [`Signal`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,6 +25,7 @@ use futures_util::future::BoxFuture;
 use quinn::{SendStream, StreamId};
 use tokio::sync::Semaphore;
 
+use super::carrier::RECORD_LEN_MAX;
 use crate::quic::config::WINDOW_MIN;
 
 /// A reader reports each time that it has read this part of its window. quinn grants credit at the same steps, so both
@@ -39,6 +41,13 @@ const ALL_STREAMS: u64 = u64::MAX;
 /// That of a report with the number of head starts that may have been taken. The first precedes the window's, and
 /// tells that its sender shares credit.
 const HEAD_STARTS: u64 = u64::MAX - 1;
+
+/// Those of the [`Signal`]s. The report of a record has its length, and the record follows it.
+const OFFER: u64 = u64::MAX - 2;
+const WANT: u64 = u64::MAX - 3;
+const RECEIVED: u64 = u64::MAX - 4;
+const RECORD: u64 = u64::MAX - 5;
+const ENDED: u64 = u64::MAX - 6;
 
 /// Added to a stream's id, which is below it, in a report that has a [`Claim`].
 const CLAIM: u64 = 1 << 62;
@@ -57,16 +66,37 @@ pub(super) enum Claim {
     HeadStart = 1,
 }
 
+/// What the two ends of a [carrier](super::carrier) tell each other over QUIC.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Signal {
+    /// The sender can have a carrier.
+    Offer,
+    /// The sender has large writes, and cannot dial.
+    Want,
+    /// The sender has ended the TCP connection of this attempt, which TCP itself may not tell.
+    Ended(u64),
+    /// The sender has so many records.
+    Received(u64),
+    /// A record that TCP may not have delivered.
+    Record(Vec<u8>),
+}
+
+/// What an exchange has read besides credit.
+#[derive(Debug, Default)]
+pub(super) struct News {
+    /// By stream.
+    pub(super) claims: Vec<(u64, Claim)>,
+    pub(super) signals: Vec<Signal>,
+}
+
 /// Both directions of one connection's reports.
 pub(super) struct Credit {
-    outbox: Mutex<Outbox>,
+    pub(super) reporter: Arc<Reporter>,
     /// Reads the peer's reports. `None` once they have ended.
     inbox: Mutex<Option<BoxFuture<'static, ()>>>,
     /// Closed once `inbox` has accepted its stream, or has failed to.
     accepted: Arc<Semaphore>,
     writers: Arc<Mutex<Writers>>,
-    /// Makes the connection's task call [`Self::exchange`].
-    waker: Waker,
 }
 
 impl fmt::Debug for Credit {
@@ -87,8 +117,8 @@ impl Credit {
         let writers = Arc::<Mutex<Writers>>::default();
         let inbox = read_reports(connection.clone(), Arc::clone(&accepted), Arc::clone(&writers));
         let outbox = Outbox { stream, waiting: BTreeMap::new(), encoded: BytesMut::new() };
-        let credit =
-            Self { outbox: Mutex::new(outbox), inbox: Mutex::new(Some(inbox.boxed())), accepted, writers, waker };
+        let reporter = Arc::new(Reporter { outbox: Mutex::new(outbox), waker });
+        let credit = Self { reporter, inbox: Mutex::new(Some(inbox.boxed())), accepted, writers };
         if let Some(count) = head_starts {
             credit.report_head_starts(count);
         }
@@ -96,12 +126,12 @@ impl Credit {
         credit
     }
 
-    /// Reads the peer's reports, and writes those that have had to wait. Returns the peer's new claims, by stream.
-    pub(super) fn exchange(&self) -> Vec<(u64, Claim)> {
-        let cx = &mut Context::from_waker(&self.waker);
+    /// Reads the peer's reports, and writes those that have had to wait.
+    pub(super) fn exchange(&self) -> News {
+        let cx = &mut Context::from_waker(&self.reporter.waker);
         self.inbox.lock().take_if(|inbox| inbox.poll_unpin(cx).is_ready());
-        self.outbox.lock().write(cx);
-        std::mem::take(&mut self.writers.lock().claims)
+        self.reporter.outbox.lock().write(cx);
+        std::mem::take(&mut self.writers.lock().news)
     }
 
     /// Whether the peer has said that it shares credit. It says so only to a member.
@@ -128,9 +158,7 @@ impl Credit {
     }
 
     fn report(&self, stream: u64, len: u64) {
-        let mut outbox = self.outbox.lock();
-        outbox.waiting.insert(stream, len);
-        outbox.write(&mut Context::from_waker(&self.waker));
+        self.reporter.send(|outbox| _ = outbox.waiting.insert(stream, len));
     }
 
     /// The peer's reports need credit of the connection too. While other streams may have used that up, a writer that
@@ -153,7 +181,41 @@ impl Credit {
     }
 }
 
-/// The reports of this side.
+/// Sends the reports of this side.
+#[derive(Debug)]
+pub(super) struct Reporter {
+    outbox: Mutex<Outbox>,
+    /// Makes the connection's task call [`Credit::exchange`].
+    waker: Waker,
+}
+
+impl Reporter {
+    fn send(&self, add: impl FnOnce(&mut Outbox)) {
+        let mut outbox = self.outbox.lock();
+        add(&mut outbox);
+        outbox.write(&mut Context::from_waker(&self.waker));
+    }
+
+    pub(super) fn signal(&self, signal: Signal) {
+        self.send(|outbox| {
+            let (id, number) = match signal {
+                Signal::Offer => (OFFER, 0),
+                Signal::Want => (WANT, 0),
+                Signal::Ended(attempt) => (ENDED, attempt),
+                Signal::Received(count) => (RECEIVED, count),
+                Signal::Record(record) => {
+                    outbox.encoded.put_slice(encode_report(RECORD, record.len() as u64).as_flattened());
+                    return outbox.encoded.put_slice(&record);
+                }
+            };
+            // Two threads may signal in the wrong order.
+            let waiting = outbox.waiting.entry(id).or_default();
+            *waiting = number.max(*waiting);
+        });
+    }
+}
+
+#[derive(Debug)]
 struct Outbox {
     /// `None` once the peer takes no more.
     stream: Option<SendStream>,
@@ -166,6 +228,10 @@ impl Outbox {
     fn write(&mut self, cx: &mut Context<'_>) {
         while let Some(stream) = &mut self.stream {
             if self.encoded.is_empty() {
+                // Records have made it large.
+                if self.encoded.try_reclaim(RECORD_LEN_MAX / 2) {
+                    self.encoded = BytesMut::new();
+                }
                 while let Some((stream, len)) = self.waiting.pop_first() {
                     self.encoded.put_slice(encode_report(stream, len).as_flattened());
                 }
@@ -180,6 +246,7 @@ impl Outbox {
             }
         }
         self.waiting.clear();
+        self.encoded = BytesMut::new();
     }
 }
 
@@ -197,8 +264,16 @@ async fn read_reports(connection: quinn::Connection, accepted: Arc<Semaphore>, w
     if let Ok(mut stream) = stream {
         let mut report = [[0; 8]; 2];
         while stream.read_exact(report.as_flattened_mut()).await.is_ok() {
-            let [stream, len] = decode_report(report);
-            writers.lock().note_report(stream, len);
+            match decode_report(report) {
+                [RECORD, len] => {
+                    // The carrier refuses a record whose length was cut here.
+                    let mut record = vec![0; len.min(RECORD_LEN_MAX as u64) as usize];
+                    if stream.read_exact(&mut record).await.is_ok() {
+                        writers.lock().news.signals.push(Signal::Record(record));
+                    }
+                }
+                [id, len] => writers.lock().note_report(id, len),
+            }
         }
     }
     writers.lock().change(Reports::Ended);
@@ -222,8 +297,8 @@ struct Writers {
     /// How many this side may have taken, if the peer shares credit, and how many it has.
     head_starts: Option<u64>,
     head_starts_taken: u64,
-    /// Those of the peer's writers, until the exchange that has read them returns.
-    claims: Vec<(u64, Claim)>,
+    /// Kept until the exchange that has read them returns.
+    news: News,
 }
 
 #[derive(Debug, Default)]
@@ -241,14 +316,18 @@ impl Writers {
             }
             // Two threads may have reported in the wrong order.
             (HEAD_STARTS, _) => self.head_starts = self.head_starts.max(Some(len)),
+            (OFFER, _) => self.news.signals.push(Signal::Offer),
+            (WANT, _) => self.news.signals.push(Signal::Want),
+            (ENDED, attempt) => self.news.signals.push(Signal::Ended(attempt)),
+            (RECEIVED, count) => self.news.signals.push(Signal::Received(count)),
             (0..CLAIM, _) => {
                 if let Some(writer) = self.streams.get_mut(&stream) {
                     writer.reported = len;
                     writer.waker.take().into_iter().for_each(Waker::wake);
                 }
             }
-            (_, 0) if stream < 2 * CLAIM => self.claims.push((stream - CLAIM, Claim::Paced)),
-            (_, 1) if stream < 2 * CLAIM => self.claims.push((stream - CLAIM, Claim::HeadStart)),
+            (_, 0) if stream < 2 * CLAIM => self.news.claims.push((stream - CLAIM, Claim::Paced)),
+            (_, 1) if stream < 2 * CLAIM => self.news.claims.push((stream - CLAIM, Claim::HeadStart)),
             // A report of a later version.
             _ => {}
         }
@@ -407,6 +486,6 @@ mod tests {
         for (stream, len) in [((1 << 62) + 4, 0), ((1 << 62) + 9, 1), ((1 << 62) + 8, 2), (1 << 63, 0)] {
             writers.note_report(stream, len);
         }
-        assert_eq!(writers.claims, [(4, Claim::Paced), (9, Claim::HeadStart)]);
+        assert_eq!(writers.news.claims, [(4, Claim::Paced), (9, Claim::HeadStart)]);
     }
 }

@@ -6,10 +6,11 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use quinn::{RecvStream, SendStream, VarInt};
+use quinn::{RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::backlog::{Backlog, Reader};
+use super::carrier::{Carrier, LARGE_LEN, READ_TO_END, Route, Write};
 use super::credit::WriterCredit;
 use super::joining::{Joiner, SHORT_LEN};
 use super::stream_errors::{code_of, read_error, write_error};
@@ -65,6 +66,33 @@ pub(super) struct QuicSend {
     credit: Option<WriterCredit>,
     crowd: Crowd,
     backlog: Option<Arc<Backlog>>,
+    carrying: Carrying,
+}
+
+/// What decides whether a write goes to the link's [carrier](super::carrier).
+#[derive(Debug, Default)]
+struct Carrying {
+    stream: u64,
+    priority: StreamPriority,
+    is_avoided: bool,
+    /// Whether the last write was carried, so that the peer may not have it yet.
+    is_carried: bool,
+    /// The bytes that have gone to quinn.
+    position: u64,
+    /// The last turn of the connection with a write, and the bytes written in it.
+    burst: (u64, usize),
+    /// The last turn in which a carried write has seen that the stream has not failed, or 0.
+    checked_turn: u64,
+}
+
+impl Carrying {
+    /// Whether a write is worth carrying. Nothing of high priority is, because it could not pass what TCP holds.
+    fn is_large(&mut self, turn: u64, len: usize) -> bool {
+        if self.burst.0 != turn {
+            self.burst = (turn, 0);
+        }
+        self.burst.1 + len >= LARGE_LEN && !self.is_avoided && self.priority != StreamPriority::High
+    }
 }
 
 enum Sink {
@@ -90,8 +118,9 @@ type Stopped = Pin<Box<dyn Future<Output = Result<Option<VarInt>, quinn::Stopped
 impl QuicSend {
     pub(super) fn new(stream: SendStream, crowd: &Crowd, backlog: Option<&Arc<Backlog>>) -> Self {
         let credit = backlog.and_then(|backlog| backlog.credit.as_ref()).map(|credit| credit.of_writer(stream.id()));
+        let carrying = Carrying { stream: stream.id().into(), ..Carrying::default() };
         let (sink, crowd, backlog) = (Sink::Quinn(stream), crowd.clone(), backlog.cloned());
-        Self { sink, short_writes: 0, ended: false, stopped: None, credit, crowd, backlog }
+        Self { sink, short_writes: 0, ended: false, stopped: None, credit, crowd, backlog, carrying }
     }
 
     /// How many of `len` bytes our own credit allows. A stream that has ended may try all, and gets quinn's error.
@@ -111,10 +140,23 @@ impl QuicSend {
         bytes: &[u8],
         shared: Option<&Bytes>,
     ) -> Poll<io::Result<usize>> {
+        let backlog = self.backlog.as_ref().filter(|backlog| backlog.carrier.is_some());
+        let is_large = backlog.is_some_and(|backlog| self.carrying.is_large(backlog.joining.turn(), bytes.len()));
+        let mut bytes = &bytes[..ready!(self.poll_allowed(cx, bytes.len()))];
+        if is_large && self.carrying.position == 0 {
+            // Only QUIC data makes the peer accept a stream.
+            if self.carrier().is_some_and(|carrier| carrier.is_open()) {
+                bytes = &bytes[..bytes.len().min(1)];
+            }
+        } else if (is_large || self.carrying.is_carried)
+            && let Route::Carried(len) = ready!(self.poll_carry(cx, bytes, is_large)).map_err(write_error)?
+        {
+            self.credit.iter_mut().for_each(|credit| credit.note_written(len));
+            return Poll::Ready(Ok(len));
+        }
         if let Some(transfer) = self.crowd.0.transfer.get() {
             self.sink.with_stream(|stream| transfer.prepare_write(stream));
         }
-        let bytes = &bytes[..ready!(self.poll_allowed(cx, bytes.len()))];
         let written = ready!(match (&mut self.sink, shared) {
             (Sink::Quinn(stream), None) => Pin::new(stream).poll_write(cx, bytes),
             (Sink::Quinn(stream), Some(shared)) => {
@@ -126,21 +168,86 @@ impl QuicSend {
         })
         .map_err(write_error)?;
         self.note_written(written);
+        if is_large && let Some(carrier) = self.carrier() {
+            carrier.note_demand(written);
+        }
         Poll::Ready(Ok(written))
     }
 
+    fn carrier(&self) -> Option<&Arc<Carrier>> {
+        self.backlog.as_ref()?.carrier.as_ref()
+    }
+
+    /// Offers a write to the carrier. It fails as one to quinn would.
+    fn poll_carry(&mut self, cx: &mut Context<'_>, bytes: &[u8], is_large: bool) -> Poll<Result<Route, WriteError>> {
+        if self.ended {
+            return Poll::Ready(Err(WriteError::ClosedStream));
+        }
+        // Only the connection's task can learn of a failure, so one look in each turn is enough.
+        if std::mem::replace(&mut self.carrying.checked_turn, self.carrying.burst.0) != self.carrying.burst.0 {
+            self.check_stopped(cx)?;
+        }
+        let Some(carrier) = self.carrier() else {
+            return Poll::Ready(Ok(Route::Direct));
+        };
+        if bytes.is_empty() {
+            return Poll::Ready(Ok(Route::Carried(0)));
+        }
+        let Carrying { stream, position, priority, .. } = self.carrying;
+        let Poll::Ready(route) = carrier.route(cx, Write { stream, position, priority, is_large, bytes }) else {
+            self.check_stopped(cx)?;
+            return Poll::Pending;
+        };
+        self.carrying.is_carried = route != Route::Direct;
+        Poll::Ready(Ok(route))
+    }
+
+    /// Fails if the stream has, and otherwise wakes the writer when it does.
+    fn check_stopped(&mut self, cx: &mut Context<'_>) -> Result<(), WriteError> {
+        let Poll::Ready(stopped) = self.poll_stop_code(cx) else { return Ok(()) };
+        self.carrying.checked_turn = 0;
+        Err(stopped?.map_or(WriteError::ClosedStream, WriteError::Stopped))
+    }
+
+    fn poll_stop_code(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<VarInt>, quinn::StoppedError>> {
+        let stopped = self.stopped.get_or_insert_with(|| self.sink.with_stream(stopped_of));
+        let stopped = ready!(stopped.as_mut().poll(cx));
+        // The future has completed: the next call needs a new one.
+        self.stopped = None;
+        Poll::Ready(stopped)
+    }
+
+    /// Shares the stream with the connection's task.
+    fn begin_joining(&mut self) {
+        let Some(backlog) = &self.backlog else { return };
+        self.sink = match std::mem::replace(&mut self.sink, Sink::Moving) {
+            Sink::Quinn(stream) => Sink::Joiner(Joiner::new(stream, &backlog.joining), Arc::clone(backlog)),
+            other => other,
+        };
+    }
+
+    /// Ends a stream whose last write was carried. Its QUIC half must stay open until the peer has all records.
+    fn finish_carried(&mut self) {
+        self.begin_joining();
+        if let Sink::Joiner(joiner, backlog) = &self.sink {
+            joiner.await_carrier();
+            if !backlog.carrier.as_ref().is_some_and(|carrier| carrier.finish(self.carrying.stream, joiner)) {
+                joiner.finish_carried(&backlog.joining);
+            }
+        }
+    }
+
+    /// Notes bytes that have gone to quinn.
     fn note_written(&mut self, len: usize) {
+        self.carrying.position += len as u64;
+        self.carrying.burst.1 += len;
         self.credit.iter_mut().for_each(|credit| credit.note_written(len));
         self.crowd.0.transfer.get().inspect(|transfer| transfer.note_written(len));
-        let Some(backlog) = self.backlog.as_ref().filter(|_| len < SHORT_LEN && self.short_writes < JOIN_AFTER) else {
-            return;
-        };
-        self.short_writes += 1;
-        if self.short_writes == JOIN_AFTER {
-            self.sink = match std::mem::replace(&mut self.sink, Sink::Moving) {
-                Sink::Quinn(stream) => Sink::Joiner(Joiner::new(stream, &backlog.joining), Arc::clone(backlog)),
-                other => other,
-            };
+        if len < SHORT_LEN && self.short_writes < JOIN_AFTER {
+            self.short_writes += 1;
+            if self.short_writes == JOIN_AFTER {
+                self.begin_joining();
+            }
         }
     }
 }
@@ -160,7 +267,13 @@ impl Drop for QuicSend {
 impl SendHalf for QuicSend {
     fn finish(&mut self) {
         self.crowd.note_finish();
-        self.ended = true;
+        let had_ended = std::mem::replace(&mut self.ended, true);
+        if self.carrying.is_carried {
+            if !had_ended {
+                self.finish_carried();
+            }
+            return;
+        }
         match &mut self.sink {
             // Fails only if the stream is already finished or reset, which is fine.
             Sink::Quinn(stream) => drop(stream.finish()),
@@ -171,6 +284,11 @@ impl SendHalf for QuicSend {
 
     fn reset(&mut self, code: CloseCode) {
         self.ended = true;
+        if self.carrying.is_carried
+            && let Some(carrier) = self.carrier()
+        {
+            carrier.reset(self.carrying.stream);
+        }
         match &mut self.sink {
             // As above.
             Sink::Quinn(stream) => drop(stream.reset(VarInt::from_u32(code.0))),
@@ -180,11 +298,8 @@ impl SendHalf for QuicSend {
     }
 
     fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Option<CloseCode>> {
-        let stopped = self.stopped.get_or_insert_with(|| self.sink.with_stream(stopped_of));
-        let stopped = ready!(stopped.as_mut().poll(cx));
-        // The future has completed: the next call needs a new one.
-        self.stopped = None;
-        Poll::Ready(stopped.ok().flatten().map(code_of))
+        let code = ready!(self.poll_stop_code(cx)).ok().flatten();
+        Poll::Ready(code.filter(|code| code.into_inner() != READ_TO_END).map(code_of))
     }
 
     fn acknowledgement(&self) -> Option<Acknowledgement> {
@@ -195,8 +310,13 @@ impl SendHalf for QuicSend {
     }
 
     fn set_priority(&mut self, priority: StreamPriority) {
+        self.carrying.priority = priority;
         // Fails only if the stream has ended.
         let _ = self.sink.with_stream(|stream| stream.set_priority(priority as i32 - StreamPriority::Request as i32));
+    }
+
+    fn avoid_carrier(&mut self) {
+        self.carrying.is_avoided = true;
     }
 
     fn share_credit(&mut self) {

@@ -18,6 +18,7 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 
 use bytes::{Buf, Bytes};
 use cluster_types::sync::Mutex;
+use futures_util::FutureExt;
 use futures_util::task::AtomicWaker;
 use quinn::{SendStream, StreamId, VarInt, WriteError};
 
@@ -64,6 +65,10 @@ impl Joining {
         self.begin_turn();
         let due = std::mem::take(&mut *self.due.joiners.lock());
         due.iter().filter_map(Weak::upgrade).for_each(|joiner| joiner.hand_over(self));
+    }
+
+    pub(super) fn turn(&self) -> u64 {
+        self.turn.load(Ordering::Acquire)
     }
 
     /// Call this after each poll too. The first write of a turn is the one that sees whether the stream has failed.
@@ -155,6 +160,8 @@ struct State {
     short_pieces: u32,
     /// Whether the application has finished or reset the stream.
     has_ended: bool,
+    /// Whether the application has finished it, and the peer may still lack some of its carried bytes.
+    awaits_carrier: bool,
 }
 
 impl Joiner {
@@ -164,8 +171,16 @@ impl Joiner {
             let (joiner, due) = (Weak::clone(joiner), Arc::clone(&joining.due));
             let signal = Arc::new(Signal { joiner, due, is_due, marks, is_held, application });
             let waker = Arc::clone(&signal).into();
-            let state =
-                State { stream, waker, joined: Vec::new(), last_len: 0, turn: 0, short_pieces: 0, has_ended: false };
+            let state = State {
+                stream,
+                waker,
+                joined: Vec::new(),
+                last_len: 0,
+                turn: 0,
+                short_pieces: 0,
+                has_ended: false,
+                awaits_carrier: false,
+            };
             Self { signal, state: Mutex::new(state) }
         })
     }
@@ -186,7 +201,7 @@ impl Joiner {
         if state.has_ended && !state.joined.is_empty() {
             return Poll::Ready(Err(WriteError::ClosedStream));
         }
-        let turn = joining.turn.load(Ordering::Acquire);
+        let turn = joining.turn();
         let (is_first, is_short) = (state.turn != turn, (1..SHORT_LEN).contains(&bytes.len()));
         let joins = is_short && !state.has_ended && (!is_first || signal.must_hold());
         if !joins || state.joined.len() + bytes.len() > PIECE_LEN_MAX {
@@ -224,6 +239,24 @@ impl Joiner {
             // Fails only if the stream is already finished or reset.
             let _ = state.stream.finish();
             joining.finishing.lock().remove(&state.stream.id());
+        }
+    }
+
+    /// Call this before the stream's end is given to its carrier.
+    pub(super) fn await_carrier(&self) {
+        self.state.lock().awaits_carrier = true;
+    }
+
+    /// Finishes a stream of which the peer has all carried bytes.
+    pub(super) fn finish_carried(self: &Arc<Self>, joining: &Joining) {
+        let mut state = self.state.lock();
+        state.awaits_carrier = false;
+        let stopped = state.stream.stopped().now_or_never();
+        drop(state);
+        match stopped {
+            // quinn does not finish a stopped stream, which keeps its place among the streams until it has ended.
+            Some(Ok(Some(code))) => self.reset(joining, code),
+            _ => self.finish(joining),
         }
     }
 
@@ -290,7 +323,7 @@ impl State {
 impl Drop for State {
     /// quinn finishes a stream that is dropped, which would make one that lacks its last bytes look complete.
     fn drop(&mut self) {
-        if !self.joined.is_empty() {
+        if !self.joined.is_empty() || self.awaits_carrier {
             // As above.
             let _ = self.stream.reset(VarInt::from_u32(crate::transport::CloseCode::CANCELLED.0));
         }

@@ -13,6 +13,9 @@ const BYTES_PER_S: f64 = 2.5e9;
 /// The window is set anew after so many bytes. The handshake's round trip may have been long by chance.
 const WINDOW_AGAIN: u64 = 256 * 1024;
 
+/// The window until then if a carrier may be on its way, which is cheaper. Slow start sends no more so early.
+const FIRST_WINDOW: u64 = WINDOW_AGAIN / 2;
+
 /// The pool writes 64 KiB to each stream in turn, so within this window no stream has two such chunks waiting.
 const ORDERED_WINDOW_MAX: u64 = STRIPES as u64 * 64 * 1024;
 
@@ -29,11 +32,14 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    pub(super) fn start(connection: &quinn::Connection, bounds: (u64, u64)) -> Self {
+    pub(super) fn start(connection: &quinn::Connection, bounds: (u64, u64), may_be_carried: bool) -> Self {
         let (window, written, priority) = Default::default();
         let transfer =
             Self { connection: connection.clone(), bounds, window, written, stream: u64::MAX.into(), priority };
         transfer.fit_window();
+        if may_be_carried {
+            connection.set_send_window(FIRST_WINDOW);
+        }
         transfer
     }
 

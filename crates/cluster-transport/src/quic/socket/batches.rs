@@ -15,9 +15,9 @@ const AT_ONCE: usize = 65_000;
 /// Linux before 6.9 splits a call into no more packets.
 const PACKETS_MAX: usize = 64;
 
-/// How many packets make a call of at most `len` bytes. It is at least one.
-pub(super) fn packets_in(len: usize, packet_len: usize) -> usize {
-    (len.min(AT_ONCE) / packet_len).clamp(1, PACKETS_MAX)
+/// How many packets make the longest call. It is at least one.
+pub(super) fn packets_per_call(packet_len: usize) -> usize {
+    (AT_ONCE / packet_len).clamp(1, PACKETS_MAX)
 }
 
 /// Sends packets in as few calls as the system and the path accept. If the buffer fills between two of them, quinn
@@ -27,7 +27,22 @@ pub(super) fn send(state: &UdpSocketState, io: &SockRef<'_>, transmit: &Transmit
     // quinn-udp asks for no offload if a call has only one packet.
     let per_call = if offload::must_split(transmit.contents.len()) { 1 } else { (AT_ONCE / each).max(1) };
     let mut batches = transmit.contents.chunks(each * per_call);
-    batches.try_for_each(|contents| state.try_send((&**io).into(), &Transmit { contents, ..transmit.clone() }))
+    batches.try_for_each(|contents| send_call(state, io, &Transmit { contents, ..transmit.clone() }))
+}
+
+/// Sends packets in one call, or one by one if the system refuses that: the device of one route may be unable to split
+/// a batch, which says nothing about other routes.
+pub(super) fn send_call(state: &UdpSocketState, io: &SockRef<'_>, transmit: &Transmit<'_>) -> io::Result<()> {
+    let each = transmit.segment_size.filter(|each| *each < transmit.contents.len());
+    match (state.try_send((&**io).into(), transmit), each) {
+        (Err(error), Some(each)) if error.kind() != io::ErrorKind::WouldBlock => {
+            let mut packets = transmit.contents.chunks(each);
+            packets.try_for_each(|contents| {
+                state.try_send((&**io).into(), &Transmit { contents, segment_size: None, ..transmit.clone() })
+            })
+        }
+        (sent, _) => sent,
+    }
 }
 
 /// Receives the packets that are waiting, if the runtime has reported any.

@@ -67,9 +67,9 @@ fn granted(shown: io::Result<usize>) -> usize {
     shown.unwrap_or(0) / DOUBLED
 }
 
-/// Lets the socket refuse packets once so many bytes are charged to it. Returns what the system has granted.
-pub(super) fn limit_queue(socket: &SockRef<'_>, bytes: usize) -> usize {
-    socket.set_send_buffer_size(bytes / DOUBLED).and_then(|()| socket.send_buffer_size()).unwrap_or(bytes)
+/// Lets the socket refuse packets once so many bytes are charged to it.
+pub(super) fn limit_queue(socket: &UdpSocket, bytes: usize) -> io::Result<()> {
+    SockRef::from(socket).set_send_buffer_size(bytes / DOUBLED)
 }
 
 /// A process that may administrate the network can exceed the limits.

@@ -1,5 +1,5 @@
-//! The way out for a connection that has much in flight: a [sibling](super::siblings) whose buffer is its
-//! [limit](super::queue_limit), and the packets that are not in that buffer yet.
+//! The way out for a connection that has much in flight: a [sibling](super::siblings), whose small buffer limits what
+//! it queues in this host, and the packets that are not in that buffer yet.
 //!
 //! quinn hands over at most ten packets at once, and the system takes over 40 for nearly the same cost. So batches are
 //! joined here while the connection's task has more to send. Nothing stays once the task yields, unless the buffer is
@@ -18,11 +18,11 @@ use std::time::Duration;
 
 use quinn::udp::{EcnCodepoint, Transmit};
 use tokio::io::Interest;
+use tokio::net::UdpSocket;
 use tokio::time::{Instant, Sleep};
 
-use super::queue_limit::QueueLimit;
 use super::siblings::Owned;
-use super::{FULL_FOR, NodeSocket, batches, buffers};
+use super::{FULL_FOR, NodeSocket, batches};
 use crate::quic::offload;
 
 /// A connection with less in flight cannot queue much, and has too few packets to join.
@@ -105,10 +105,10 @@ impl Slot {
 
 /// Passes packets to the outbox of the connection that is being polled, which gets one if it is busy. `None` if they
 /// are for the shared socket.
-pub(super) fn send(socket: &NodeSocket, transmit: &Transmit<'_>) -> Option<io::Result<()>> {
+pub(super) fn send(socket: &NodeSocket, first: &UdpSocket, transmit: &Transmit<'_>) -> Option<io::Result<()>> {
     LENT.with_borrow_mut(|lent| {
         if matches!(lent, Lent::Empty) && IS_BUSY.get() {
-            *lent = Lent::Outbox(Outbox::open(socket)?);
+            *lent = Lent::Outbox(Outbox::open(socket, first)?);
         }
         let Lent::Outbox(outbox) = lent else { return None };
         Some(outbox.push(transmit))
@@ -136,14 +136,15 @@ impl Envelope {
         let is_split = segment_size.is_none() || offload::must_split(contents.len());
         Self { destination, ecn, src_ip, packet_len: segment_size.unwrap_or(contents.len()).max(1), is_split }
     }
+
+    fn call_len(self) -> usize {
+        self.packet_len * if self.is_split { 1 } else { batches::packets_per_call(self.packet_len) }
+    }
 }
 
 struct Outbox {
     shared: Arc<NodeSocket>,
     sibling: Arc<Owned>,
-    limit: QueueLimit,
-    /// The size that the sibling's buffer was last given.
-    buffer_len: usize,
     held: Vec<u8>,
     /// That of the held packets, while there are any.
     envelope: Option<Envelope>,
@@ -159,12 +160,10 @@ struct Outbox {
 }
 
 impl Outbox {
-    fn open(socket: &NodeSocket) -> Option<Box<Self>> {
+    fn open(socket: &NodeSocket, first: &UdpSocket) -> Option<Box<Self>> {
         Some(Box::new(Self {
             shared: socket.this.get()?.upgrade()?,
-            sibling: socket.siblings.open_owned()?,
-            limit: QueueLimit::new(),
-            buffer_len: 0,
+            sibling: socket.siblings.open_owned(&first.into(), &socket.runtime())?,
             held: Vec::new(),
             envelope: None,
             is_full: false,
@@ -176,12 +175,6 @@ impl Outbox {
         }))
     }
 
-    fn call_len(&self, envelope: Envelope) -> usize {
-        let packets =
-            if envelope.is_split { 1 } else { batches::packets_in(self.limit.call_len(), envelope.packet_len) };
-        packets * envelope.packet_len
-    }
-
     fn has_partial_call(&self) -> bool {
         self.envelope.is_some() && !self.is_full
     }
@@ -189,7 +182,7 @@ impl Outbox {
     fn push(&mut self, transmit: &Transmit<'_>) -> io::Result<()> {
         self.was_busy |= IS_BUSY.get();
         let (envelope, packets) = (Envelope::of(transmit), transmit.contents);
-        let call_len = self.call_len(envelope);
+        let call_len = envelope.call_len();
         if self.envelope != Some(envelope) || self.held.len() + packets.len() > call_len {
             self.flush();
         }
@@ -221,25 +214,20 @@ impl Outbox {
     /// Sends until the buffer is full. Returns how many bytes are gone.
     fn send(&mut self, envelope: Envelope, packets: &[u8]) -> usize {
         let Envelope { destination, ecn, src_ip, packet_len, .. } = envelope;
-        let call_len = self.call_len(envelope);
+        let call_len = envelope.call_len();
         let sibling = self.sibling.lock();
         let Some(io) = &*sibling else { return packets.len() };
-        if self.buffer_len != self.limit.bytes() {
-            self.limit.note_granted(buffers::limit_queue(&io.into(), self.limit.bytes()));
-            self.buffer_len = self.limit.bytes();
-        }
         for (calls, contents) in packets.chunks(call_len).enumerate() {
             let transmit = Transmit { destination, ecn, src_ip, contents, segment_size: Some(packet_len) };
-            let (send, mut was_tried) = (|| self.shared.state.try_send(io.into(), &transmit), false);
+            let (send, mut was_tried) = (|| batches::send_call(&self.shared.state, &io.into(), &transmit), false);
             // After a failure in here, the runtime reports when there is room. It may not know yet that there is some.
             let sent = io.try_io(Interest::WRITABLE, || {
                 was_tried = true;
                 send()
             });
             match if was_tried { sent } else { send() } {
-                Ok(()) => self.limit.note_sent(contents.len()),
+                Ok(()) => {}
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
-                    self.limit.note_full(Instant::now());
                     (self.is_full, self.is_held_back) = (true, true);
                     return calls * call_len;
                 }
@@ -274,7 +262,6 @@ impl Outbox {
         self.splits = offload::replace_decision(false);
         if !self.is_full && polled == Polled::Waits {
             self.is_held_back = false;
-            self.limit.note_idle();
         }
         if self.is_full && self.is_room_likely(waker) {
             waker.wake_by_ref();

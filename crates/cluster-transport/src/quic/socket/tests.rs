@@ -66,13 +66,13 @@ async fn addresses_beyond_those_that_may_wait_are_counted() {
     assert_eq!(socket.stats().refusals_dropped(), 3);
 }
 
-/// Some systems and devices cannot split a large send into packets. After the first failure, this is not tried again.
-/// QUIC resends the lost data, one packet at a time.
+/// The devices of some routes cannot split a large send into packets. Other routes keep their batches.
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn packets_are_sent_one_by_one_where_the_system_cannot_cut_them() {
     let [here, there] = [(); 2].map(|()| NodeSocket::bind(([127, 0, 0, 1], 0).into()).unwrap());
-    assert!(here.max_transmit_segments() > 1, "this system can");
+    let batch_len_max = here.max_transmit_segments();
+    assert!(batch_len_max > 1, "this system can");
     let [outgoing, incoming] = [&here, &there].map(|socket| socket.io.read().clone().unwrap());
     outgoing.writable().await.unwrap();
     // Linux splits a send into at most 128 packets.
@@ -82,10 +82,11 @@ async fn packets_are_sent_one_by_one_where_the_system_cannot_cut_them() {
         here.try_send(&Transmit { destination: there.local_addr, ecn: None, contents, segment_size, src_ip: None })
     };
     send(20_000, Some(100)).unwrap();
-    assert_eq!((here.stats().send_errors(), here.max_transmit_segments()), (1, 1));
-    send(100, None).unwrap();
-    let received = incoming.recv(&mut [0; 200]).await.unwrap();
-    assert_eq!((received, here.stats().send_errors()), (100, 1));
+    assert_eq!((here.stats().send_errors(), here.max_transmit_segments()), (0, batch_len_max));
+    for _ in 0..200 {
+        let received = tokio::time::timeout(Duration::from_secs(5), incoming.recv(&mut [0; 200])).await;
+        assert_eq!(received.unwrap().unwrap(), 100);
+    }
 }
 
 #[cfg(target_os = "linux")]
@@ -138,6 +139,10 @@ mod siblings {
         socket
     }
 
+    fn with_first<T>(socket: &NodeSocket, act: impl FnOnce(&socket2::SockRef<'_>) -> T) -> T {
+        act(&socket2::SockRef::from(&*socket.io.read().clone().unwrap()))
+    }
+
     /// Sends ten packets of 1,452 B, as a connection with much in flight does.
     fn send_batch(from: &NodeSocket, destination: SocketAddr, byte: u8) {
         note_in_flight(1 << 20);
@@ -180,7 +185,7 @@ mod siblings {
                 Polled::Waits
             });
         }
-        here.siblings.send_on_spare(|_| Ok(())).unwrap();
+        with_first(&here, |first| here.siblings.send_on_spare(first, |_| Ok(())).unwrap());
         // Without the program, Linux would spread these over the sockets by their source ports.
         for byte in 0..32 {
             std::net::UdpSocket::bind("127.0.0.1:0").unwrap().send_to(&[byte], here.local_addr).unwrap();
@@ -194,10 +199,29 @@ mod siblings {
     #[tokio::test]
     async fn a_bounded_number_of_connections_have_a_socket_of_their_own() {
         let socket = bound();
-        let mut owned = Vec::from_iter(std::iter::from_fn(|| socket.siblings.open_owned()).take(100));
-        assert_eq!(owned.len(), 64);
+        let open = || with_first(&socket, |first| socket.siblings.open_owned(first, &socket.runtime()));
+        let mut owned: Vec<_> = std::iter::from_fn(open).take(100).collect();
+        let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
+        assert_eq!(owned.len() as u64, 64.min(descriptors / 16));
         owned.pop();
-        assert!(socket.siblings.open_owned().is_some());
+        assert!(open().is_some());
+    }
+
+    /// As `nc -ul` does, which sets the option.
+    #[tokio::test]
+    async fn no_other_program_can_bind_the_port_and_take_packets() {
+        for (own, other) in [("0.0.0.0", "127.0.0.1"), ("127.0.0.1", "0.0.0.0")] {
+            let socket = NodeSocket::bind(SocketAddr::new(own.parse().unwrap(), 0)).unwrap();
+            let other = SocketAddr::new(other.parse().unwrap(), socket.local_addr.port());
+            let intrude = || {
+                let intruder = crate::quic::binding::unbound_udp(other).unwrap();
+                intruder.set_reuse_port(true).unwrap();
+                intruder.bind(&other.into()).map_err(|error| error.kind())
+            };
+            assert_eq!(intrude(), Err(io::ErrorKind::AddrInUse), "{own}");
+            drop(with_first(&socket, |first| socket.siblings.open_owned(first, &socket.runtime())).unwrap());
+            assert_eq!(intrude(), Err(io::ErrorKind::AddrInUse), "{own}, after a sibling");
+        }
     }
 
     #[tokio::test]

@@ -19,6 +19,7 @@ use tokio::io::ReadBuf;
 
 use super::shares::Share;
 use super::{Backlog, List};
+use crate::quic::connection::carrier::{InboxGuard, Next, READ_TO_END};
 use crate::quic::connection::client_memory::Upload;
 use crate::quic::connection::credit::{Claim, REPORTS_PER_WINDOW};
 use crate::quic::connection::stream_errors::read_error;
@@ -34,6 +35,8 @@ const ABORTED: &str = "the stream was stopped here: it was not read, and the unr
 pub(in crate::quic::connection) struct Reader {
     backlog: Arc<Backlog>,
     arrival: Arc<Arrival>,
+    /// Set if the link can have a carrier.
+    carried: Option<InboxGuard>,
     /// Locked for one read or pass.
     state: Mutex<State>,
 }
@@ -94,6 +97,8 @@ struct State {
     has_ended: bool,
     /// The bytes that the application has read, and how many of them the peer knows of.
     read: u64,
+    /// How many of those that were read have come over QUIC.
+    position: u64,
     reported: u64,
     share: Option<Share>,
     /// Whether the application will read nothing more, so that the stream has left the shares.
@@ -129,13 +134,15 @@ impl Reader {
                 error: None,
                 has_ended: false,
                 read: 0,
+                position: 0,
                 reported: 0,
                 share: None,
                 is_closed: false,
                 waits_since: None,
                 is_aborted: false,
             };
-            Self { backlog: Arc::clone(backlog), arrival, state: Mutex::new(state) }
+            let carried = backlog.carrier.as_ref().map(|carrier| carrier.enter(id));
+            Self { backlog: Arc::clone(backlog), arrival, carried, state: Mutex::new(state) }
         });
         // quinn has no waker for it yet.
         reader.arrival.wake_by_ref();
@@ -162,13 +169,50 @@ impl Reader {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::QuotaExceeded, ABORTED)));
         }
         let (room, before) = (buf.remaining(), state.read);
-        let read = ready!(self.poll_take(state, cx, buf));
+        let read = ready!(self.poll_merged(state, cx, buf));
         if read.is_err() || (state.read == before && room > 0) {
             self.close(state);
         } else {
             self.report(state);
         }
         Poll::Ready(read.map_err(read_error))
+    }
+
+    /// Reads from quinn or from the carrier, whichever has the stream's next bytes.
+    fn poll_merged(&self, state: &mut State, cx: &Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<Result<(), ReadError>> {
+        let Some(carried) = &self.carried else { return self.poll_take(state, cx, buf) };
+        let mut inbox = carried.inbox.lock();
+        let room = buf.remaining();
+        match inbox.next(state.position) {
+            Next::Carried => {
+                carried.take(&mut inbox, state.position, buf);
+                state.read += (room - buf.remaining()) as u64;
+            }
+            Next::Direct(len) if len < room as u64 => {
+                let mut part = ReadBuf::new(buf.initialize_unfilled_to(len as usize));
+                ready!(self.poll_take(state, cx, &mut part))?;
+                let len = part.filled().len();
+                buf.advance(len);
+            }
+            Next::Direct(_) => {
+                let taken = self.poll_take(state, cx, buf);
+                if taken.is_pending() {
+                    inbox.wake_on_arrival(cx.waker());
+                }
+                return taken;
+            }
+            Next::End if room > 0 && !state.is_closed => {
+                drop(inbox);
+                // The writer finishes its QUIC half only once it knows that all has arrived.
+                if self.poll_take(state, cx, &mut ReadBuf::new(&mut [0])).is_pending() {
+                    // Fails only if the stream has ended.
+                    let _ = state.stream.stop(VarInt::from_u64(READ_TO_END).unwrap_or_default());
+                    self.backlog.carrier.iter().for_each(|carrier| carrier.acknowledge());
+                }
+            }
+            Next::End => {}
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_take(&self, state: &mut State, cx: &Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<Result<(), ReadError>> {
@@ -190,6 +234,7 @@ impl Reader {
             memory.inspect(|memory| memory.note_taken((room - buf.remaining()) as u64));
         }
         state.read += (room - buf.remaining()) as u64;
+        state.position += (room - buf.remaining()) as u64;
         Poll::Ready(Ok(()))
     }
 
@@ -255,6 +300,7 @@ impl Reader {
         self.discard(state);
         if !std::mem::replace(&mut state.is_closed, true) {
             self.leave_shares(state);
+            self.carried.iter().for_each(|carried| carried.close(state.position));
         }
     }
 
