@@ -7,7 +7,9 @@ use std::time::Duration;
 use cluster_lifeline::{Acceptor, Keys};
 use cluster_pool::client::{AvoidReason, ClientHost, HostHealth};
 use cluster_pool::pool::ClientLifelines;
-use cluster_pool::{ConnectionConfig, ConnectionManager, PoolConfig, Retry, Router, SystemResolver, request_fn};
+use cluster_pool::{
+    ConnectionConfig, ConnectionManager, OverTcp, PoolConfig, QuicConfig, Retry, Router, SystemResolver, request_fn,
+};
 use cluster_testkit::links::ECHO;
 use cluster_testkit::{TestCluster, TestNode, Wire};
 use outside_tools::wait::{bounded, ensure, until};
@@ -59,7 +61,9 @@ impl Rig {
                     Ok(body)
                 }
             });
-            let (mut cluster, port) = (TestCluster::new(Wire::Loopback), Arc::<Port>::default());
+            let without_tcp = QuicConfig { tcp: OverTcp::Never, ..QuicConfig::default() };
+            let mut cluster = TestCluster::new(Wire::Loopback).with_quic(without_tcp);
+            let port = Arc::<Port>::default();
             let server = cluster.node(
                 "a",
                 Router::builder().on_request(ECHO, echo).open_to_clients(ECHO).build().unwrap(),
