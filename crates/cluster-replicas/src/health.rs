@@ -113,7 +113,7 @@ fn empty(layout: &Layout, notices: &Notices) -> Option<String> {
     let names = Vec::from_iter(stores.map(|(name, _)| name.as_str()));
     let first = names.first()?;
     Some(format!(
-        "the layout names another disk for {}, so their keys lack a replica: mount the right disk, or run \
+        "the layout names another disk for {}, so some keys lack a replica: mount the right disk, or run \
          `cluster layout apply --replace {first}`",
         names.join(", ")
     ))

@@ -174,7 +174,9 @@ impl<'a> Command<'a> {
 
     fn check_none_exists(&self) -> Result<(), ChangeError> {
         let id = self.node.layout().map(|layout| layout.id()).or_else(|| self.node.notices().ids().pop_first());
-        let exists = |id| ChangeError::Conflict(format!("the layout {id} exists already: apply a change instead"));
+        let exists = |id| {
+            ChangeError::Conflict(format!("the layout {id} exists already: change it with `cluster layout apply`"))
+        };
         match id {
             Some(id) => Err(exists(id)),
             None if self.node.has_caught_up() => Ok(()),

@@ -226,7 +226,10 @@ fn candidate<'a>(candidates: &'a Candidates, name: &NodeId) -> Result<&'a Candid
 }
 
 fn position(stores: &[Slot], name: &NodeId) -> Result<usize, String> {
-    stores.iter().position(|store| store.name == *name).ok_or_else(|| format!("{name} is not in the ring"))
+    stores
+        .iter()
+        .position(|store| store.name == *name)
+        .ok_or_else(|| format!("{name} is not in the layout: `cluster layout` lists its stores"))
 }
 
 fn extended(mut stores: Vec<Slot>, new: &[NewStore], candidates: &Candidates) -> Result<Vec<Slot>, String> {

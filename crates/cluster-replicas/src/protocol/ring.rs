@@ -91,12 +91,15 @@ impl TryFrom<Vec<Slot>> for Ring {
 
     fn try_from(mut stores: Vec<Slot>) -> Result<Self, String> {
         if !(1..=STORES_MAX).contains(&stores.len()) {
-            return Err(format!("a ring needs 1 to {STORES_MAX} stores, but this one has {}", stores.len()));
+            return Err(format!("a layout needs 1 to {STORES_MAX} stores, but this one has {}", stores.len()));
         }
         stores.sort_by(|one, other| one.name.cmp(&other.name));
         stores.iter().try_for_each(check)?;
         if let Some(store) = repeated(&stores, |store| &store.name) {
-            return Err(format!("{} is in the ring twice: to give it a new disk, replace it", store.name));
+            return Err(format!(
+                "{} would be in the layout twice: name it once, or replace it to give it a new disk",
+                store.name
+            ));
         }
         if let Some(Slot { name, disk, .. }) = repeated(&stores, |store| &store.disk) {
             return Err(format!("{name} shares the disk {disk} with another store: never copy a layout file"));

@@ -49,8 +49,13 @@ impl LayoutFile {
             tracing::warn!(path = %self.path.display(), %error, "temporary files of the layout cannot be removed");
         }
         // The last process may have died before its write was synced, and a power cut could still undo that.
-        self.storage.replace(&self.path, record.encode()).await.map_err(failed)?;
-        Ok(record)
+        match self.storage.replace(&self.path, record.encode()).await {
+            Ok(()) => Ok(record),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(unusable("its directory does not exist. Create it, or mount its disk".to_owned()))
+            }
+            Err(error) => Err(failed(error)),
+        }
     }
 
     pub(super) async fn save(&self, record: &Record) -> Result<(), Unsaved> {
