@@ -135,7 +135,7 @@ async fn no_call_fails_and_nobody_is_suspected_while_carriers_are_reset_and_stal
         let [a, b] = pair(&net).await;
         let draws = Seed::new(seed);
         let faults = async {
-            for fault in 0.. {
+            for fault in 0..10_000 {
                 sleep(MS * (5 + draws.below(3 * fault, 25) as u32)).await;
                 let stalled = match draws.below(3 * fault + 1, 3) {
                     0 => net.net().stall_carriers(Group::of([0]), Group::All),
@@ -152,7 +152,7 @@ async fn no_call_fails_and_nobody_is_suspected_while_carriers_are_reset_and_stal
         echoes(&a, b.node(), [MIB; 2].into_iter()).await;
         tokio::select! {
             () = traffic(&a, b.node()) => {}
-            () = faults => unreachable!("they go on"),
+            () = faults => panic!("the traffic has not ended"),
         }
         assert_eq!(a.peer(b.node()).unwrap().explain().last_error, None);
         assert!(a.members().iter().chain(&b.members()).all(|member| member.state == State::Alive));

@@ -2,7 +2,7 @@
 //! of 1,500 bytes, and the system's TCP for each 64 KiB.
 //!
 //! Streams, credit, identity and the link's end remain QUIC's. A carrier only inserts bytes into a stream: each
-//! [record](record) names the stream, and the position in its QUIC data at which the bytes belong. A writer returns to
+//! [`record`] names the stream, and the position in its QUIC data at which the bytes belong. A writer returns to
 //! QUIC once all its records are acknowledged, so a reader never meets QUIC data ahead of an insertion.
 //!
 //! Records are kept until they are acknowledged. If the TCP connection ends or stalls, they are sent again among the
@@ -40,7 +40,6 @@ use buffers::Buffers;
 pub(in crate::quic) use greeting::PREFIX;
 pub(super) use inbox::{InboxGuard, Next};
 use receiving::{Reading, Receiver};
-pub(super) use record::LEN_MAX as RECORD_LEN_MAX;
 pub use record::check_record;
 pub(in crate::quic) use registry::Carriers;
 use secrets::Secrets;

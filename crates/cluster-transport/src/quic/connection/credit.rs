@@ -25,7 +25,6 @@ use futures_util::future::BoxFuture;
 use quinn::{SendStream, StreamId};
 use tokio::sync::Semaphore;
 
-use super::carrier::RECORD_LEN_MAX;
 use crate::quic::config::WINDOW_MIN;
 
 /// A reader reports each time that it has read this part of its window. quinn grants credit at the same steps, so both
@@ -48,6 +47,9 @@ const WANT: u64 = u64::MAX - 3;
 const RECEIVED: u64 = u64::MAX - 4;
 const RECORD: u64 = u64::MAX - 5;
 const ENDED: u64 = u64::MAX - 6;
+
+/// No record is longer.
+pub(super) const RECORD_LEN_MAX: usize = 65 << 10;
 
 /// Added to a stream's id, which is below it, in a report that has a [`Claim`].
 const CLAIM: u64 = 1 << 62;

@@ -153,7 +153,7 @@ impl Reading {
             }
             // The head of the next record comes with the same call.
             let room = self.head.map_or(0, |head| head.len) + HEAD_LEN - self.buffer.len();
-            if ready!(pin!((&mut *socket).read_buf(&mut (&mut self.buffer).limit(room))).poll(cx))? == 0 {
+            if ready!(pin!(socket.read_buf(&mut (&mut self.buffer).limit(room))).poll(cx))? == 0 {
                 return Poll::Ready(Err(io::Error::new(
                     io::ErrorKind::UnexpectedEof,
                     "the peer has closed the carrier",

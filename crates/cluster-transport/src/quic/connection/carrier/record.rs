@@ -7,6 +7,8 @@ use std::ops::Range;
 use bytes::{Buf, BufMut};
 use rustls::quic::PacketKey;
 
+use crate::quic::connection::credit::RECORD_LEN_MAX;
+
 pub(super) const HEAD_LEN: usize = 16;
 pub(super) const PAYLOAD_MAX: usize = 64 << 10;
 const PLACE_LEN: usize = 17;
@@ -14,7 +16,9 @@ const TAG_LEN: usize = 16;
 
 /// What a record has besides its payload.
 pub(super) const OVERHEAD: usize = HEAD_LEN + PLACE_LEN + TAG_LEN;
-pub(in crate::quic::connection) const LEN_MAX: usize = PAYLOAD_MAX + OVERHEAD;
+pub(super) const LEN_MAX: usize = PAYLOAD_MAX + OVERHEAD;
+
+const _: () = assert!(LEN_MAX <= RECORD_LEN_MAX);
 
 /// Why a record was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
