@@ -43,8 +43,8 @@ fn with_bug<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
 }
 
 /// `LAYOUT_SEEDS=5000..7000` runs others.
-fn seeds() -> std::ops::Range<u64> {
-    let Ok(text) = std::env::var("LAYOUT_SEEDS") else { return 0..sized(10, 2_000) };
+fn seeds(usual: u64) -> std::ops::Range<u64> {
+    let Ok(text) = std::env::var("LAYOUT_SEEDS") else { return 0..usual };
     let (from, to) = text.split_once("..").expect("LAYOUT_SEEDS is FROM..TO");
     from.parse().unwrap()..to.parse().unwrap()
 }
@@ -52,7 +52,7 @@ fn seeds() -> std::ops::Range<u64> {
 #[test]
 fn no_schedule_loses_a_write_and_every_change_finishes() {
     let mut totals = BTreeMap::new();
-    for seed in seeds() {
+    for seed in seeds(sized(10, 2_000)) {
         let counts = World::run(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
         for (what, count) in counts {
             *totals.entry(what).or_insert(0) += count;
