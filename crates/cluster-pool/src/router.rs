@@ -14,6 +14,7 @@
 // | many small requests | `request_lane` | `requests` |
 // | one long request | `dispatch`, `request_stream` | `requests` |
 // | the application's own bytes | | `streams` |
+// | the same, if they are few and all there | `request_lane`, `lane_stream` | `streams` |
 //
 // `table` has the handlers, `lane_order` keeps messages in order across reconnects, and `memory` and `decompression`
 // account for memory. `clients` knows which handlers a client may call.
@@ -74,6 +75,7 @@ mod decompression;
 mod dispatch;
 mod keyed_lane;
 mod lane_order;
+mod lane_stream;
 mod memory;
 mod message_lane;
 mod messages;

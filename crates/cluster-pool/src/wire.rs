@@ -248,10 +248,10 @@ pub(crate) fn stamp(out: &mut BytesMut, stamp: u64) {
     numbered(out, KIND_STAMP, &[], stamp, &[]);
 }
 
-/// Appends a request for a lane.
+/// Appends a request for a lane, or the beginning of a lane stream.
 pub(crate) fn lane_request(
     out: &mut BytesMut,
-    number: u64,
+    (kind, number): (u16, u64),
     channel: Channel,
     deadline_ms: u32,
     headers: &Headers,
@@ -268,7 +268,7 @@ pub(crate) fn lane_request(
     let headers = headers.as_bytes();
     let len = 1 + head.len() + headers.len() + body.len();
     out.reserve(HEADER_LEN + len);
-    out.extend_from_slice(&envelope::header(KIND_REQUEST, len));
+    out.extend_from_slice(&envelope::header(kind, len));
     out.put_u8(byte(head.len()));
     out.extend_from_slice(head);
     out.extend_from_slice(headers);

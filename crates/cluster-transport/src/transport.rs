@@ -121,6 +121,11 @@ pub trait RecvHalf: AsyncRead + Send + Sync + Unpin {
     fn allow_abort(&mut self) {}
 }
 
+/// A stream that has arrived whole.
+impl RecvHalf for std::io::Cursor<Bytes> {
+    fn stop(&mut self, _code: CloseCode) {}
+}
+
 /// A bidirectional stream.
 pub type BiStream = (Box<dyn SendHalf>, Box<dyn RecvHalf>);
 

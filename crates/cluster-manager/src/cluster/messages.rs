@@ -220,6 +220,20 @@ impl Cluster {
         }
     }
 
+    /// See [`Peer::stream_on_lane`]. It is always `None` for this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stream_on_lane(
+        &self,
+        node: &NodeId,
+        channel: Channel,
+        headers: cluster_pool::Headers,
+        ends: Option<tokio::time::Instant>,
+        input: Bytes,
+    ) -> Option<Box<dyn cluster_pool::transport::RecvHalf>> {
+        self.0.peers.get(node).ok()?.stream_on_lane(channel, headers, ends, input)
+    }
+
     /// Opens a stream with a connection of its own, for large transfers: a snapshot, a backup, a shard that moves. It
     /// does not hold up the shared link, and it fills long paths; see [`Peer::open_bulk`].
     ///

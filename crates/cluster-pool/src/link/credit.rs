@@ -177,6 +177,11 @@ impl Credit {
         Arc::clone(&self.streams).acquire_owned().await.expect("nobody closes it")
     }
 
+    /// The same, if that needs no wait.
+    pub(super) fn try_stream(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.streams).try_acquire_owned().ok()
+    }
+
     /// The streams to handlers that this side has open or is opening.
     pub(crate) fn streams_open(&self) -> usize {
         self.streams_max - self.streams.available_permits()

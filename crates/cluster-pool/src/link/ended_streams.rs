@@ -30,15 +30,16 @@ pub(super) struct Writers(Mutex<Slab<Weak<Mutex<Writer>>>>);
 impl Link {
     /// Prepares a stream for the application, which may keep it for as long as it likes.
     pub(crate) fn wrap_for_application(&self, stream: LinkStream, role: StreamRole) -> LinkStream {
-        let LinkStream { mut send, mut recv } = stream;
-        send.share_credit();
+        let LinkStream { send, mut recv } = stream;
         recv.allow_abort();
+        LinkStream { send: self.wrap_send_for_application(send), recv: self.limit_unread(recv, role) }
+    }
+
+    pub(crate) fn wrap_send_for_application(&self, mut send: Box<dyn SendHalf>) -> Box<dyn SendHalf> {
+        send.share_credit();
         let writer = Arc::new(Mutex::new(Writer { half: Ok(self.follow_finish(send)), waker: Waker::noop().clone() }));
         let key = self.0.writers.0.lock().insert(Arc::downgrade(&writer));
-        LinkStream {
-            send: Box::new(SharedSend { link: self.clone(), key, writer }),
-            recv: self.limit_unread(recv, role),
-        }
+        Box::new(SharedSend { link: self.clone(), key, writer })
     }
 
     /// Releases the halves that have ended.

@@ -21,6 +21,7 @@
 //! are called after the lock is released.
 
 mod driver;
+mod reply;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -193,6 +194,21 @@ impl Requests {
         waker.into_iter().for_each(Waker::wake);
     }
 
+    fn poll_answer(&self, slot: usize, cx: &Context<'_>) -> Poll<Answer> {
+        match &mut self.state.lock().in_flight[slot].progress {
+            Progress::Waits(Some(waker)) if waker.will_wake(cx.waker()) => Poll::Pending,
+            Progress::Waits(waker) => {
+                *waker = Some(cx.waker().clone());
+                Poll::Pending
+            }
+            Progress::Ended(answer) => {
+                // The placeholder keeps the entry `Ended`, so that leaving the lane sends no cancellation.
+                let taken = Answer::Lost { written: true, code: None };
+                Poll::Ready(std::mem::replace(answer, taken))
+            }
+        }
+    }
+
     /// Ends the requests that wait for a lane which will not be opened any more.
     pub(super) fn end_unopened(&self) {
         let state = self.state.lock();
@@ -227,13 +243,18 @@ impl Link {
         now: Instant,
         deadline_ms: u32,
     ) -> Option<PendingRequest<'_>> {
+        let in_use = self.in_use();
+        let slot = self.put_on_lane(wire::KIND_REQUEST, request, now, deadline_ms)?;
+        Some(PendingRequest { link: self, slot, _in_use: in_use })
+    }
+
+    /// Queues a frame of this kind, and returns its slot. The caller must already count it as an open stream, so that a
+    /// drain cannot miss it after the check of `is_usable`.
+    fn put_on_lane(&self, kind: u16, request: &Request, now: Instant, deadline_ms: u32) -> Option<usize> {
         let Request { channel, headers, checksum, body, .. } = request;
         if body.len() + headers.size() > REQUEST_LEN_MAX || self.class() == LinkClass::Control {
             return None;
         }
-        // The request counts as an open stream. It is counted before `is_usable` is checked, so that a drain cannot
-        // miss it.
-        let in_use = self.in_use();
         let requests = &self.0.requests;
         let mut state = requests.state.lock();
         let is_wide = self.is_between_members();
@@ -267,14 +288,33 @@ impl Link {
         if is_wide && state.stamp.replace(stamp) != Some(stamp) {
             wire::stamp(&mut state.out, stamp);
         }
-        wire::lane_request(&mut state.out, number, *channel, deadline_ms, headers, *checksum, body);
+        wire::lane_request(&mut state.out, (kind, number), *channel, deadline_ms, headers, *checksum, body);
         state.queued_bytes += (state.out.len() - before) as u64;
         let end = state.queued_bytes;
         let slot = state.in_flight.insert(InFlight { number, channel: *channel, end, progress: Progress::Waits(None) });
         let writer = state.writer.take();
         drop(state);
         writer.into_iter().for_each(Waker::wake);
-        Some(PendingRequest { link: self, slot, _in_use: in_use })
+        Some(slot)
+    }
+
+    /// Frees a slot. If it has no answer yet, the other side stops, too.
+    fn leave_lane(&self, slot: usize) {
+        let mut state = self.0.requests.state.lock();
+        let in_flight = state.in_flight.remove(slot);
+        let writer = match in_flight.progress {
+            Progress::Waits(_) if state.stage != Stage::Closed => {
+                let before = state.out.len();
+                wire::cancel_request(&mut state.out, in_flight.number);
+                state.queued_bytes += (state.out.len() - before) as u64;
+                state.writer.take()
+            }
+            // The lane ends after its last request.
+            _ if state.in_flight.is_empty() && self.is_winding_down() => state.writer.take(),
+            _ => None,
+        };
+        drop(state);
+        writer.into_iter().for_each(Waker::wake);
     }
 
     /// Claims the answering of the other side's requests for one lane. Returns `None` if there is one already: the
@@ -313,38 +353,12 @@ impl Future for PendingRequest<'_> {
     type Output = Answer;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
-        let mut state = self.link.0.requests.state.lock();
-        match &mut state.in_flight[self.slot].progress {
-            Progress::Waits(Some(waker)) if waker.will_wake(cx.waker()) => Poll::Pending,
-            Progress::Waits(waker) => {
-                *waker = Some(cx.waker().clone());
-                Poll::Pending
-            }
-            Progress::Ended(answer) => {
-                // The placeholder keeps the entry `Ended`, so that the drop sends no cancellation.
-                let taken = Answer::Lost { written: true, code: None };
-                Poll::Ready(std::mem::replace(answer, taken))
-            }
-        }
+        self.link.0.requests.poll_answer(self.slot, cx)
     }
 }
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        let mut state = self.link.0.requests.state.lock();
-        let in_flight = state.in_flight.remove(self.slot);
-        let writer = match in_flight.progress {
-            Progress::Waits(_) if state.stage != Stage::Closed => {
-                let before = state.out.len();
-                wire::cancel_request(&mut state.out, in_flight.number);
-                state.queued_bytes += (state.out.len() - before) as u64;
-                state.writer.take()
-            }
-            // The lane ends after its last request.
-            _ if state.in_flight.is_empty() && self.link.is_winding_down() => state.writer.take(),
-            _ => None,
-        };
-        drop(state);
-        writer.into_iter().for_each(Waker::wake);
+        self.link.leave_lane(self.slot);
     }
 }

@@ -100,6 +100,16 @@ impl Link {
         InUse(self)
     }
 
+    /// The error of a stream whose link has ended. `seen` is the reason, unless a better one is known.
+    pub(crate) fn error_of_end(&self, seen: &dyn fmt::Display) -> io::Error {
+        let reason = match self.connection().closed().now_or_never() {
+            _ if self.lifeline() == LifelineState::EndConfirmed => "its process has ended".to_owned(),
+            Some(reason) => reason.to_string(),
+            None => seen.to_string(),
+        };
+        io::Error::new(io::ErrorKind::NotConnected, format!("the link to {} has ended: {reason}", self.node()))
+    }
+
     /// Excludes a stream that only waits for possible work from the count.
     pub(crate) fn set_aside(&self) -> IdleGuard<'_> {
         self.note_stream_closed();
@@ -243,13 +253,7 @@ fn note_if_dead<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result
         && stream_code(error).is_none()
     {
         link.end();
-        let reason = match link.connection().closed().now_or_never() {
-            _ if link.lifeline() == LifelineState::EndConfirmed => "its process has ended".to_owned(),
-            Some(reason) => reason.to_string(),
-            None => cluster_identity::in_words(error),
-        };
-        let words = format!("the link to {} has ended: {reason}", link.node());
-        return Poll::Ready(Err(io::Error::new(io::ErrorKind::NotConnected, words)));
+        return Poll::Ready(Err(link.error_of_end(&cluster_identity::in_words(error))));
     }
     outcome
 }

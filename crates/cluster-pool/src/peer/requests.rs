@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::transport::LinkClass;
+use cluster_transport::transport::{LinkClass, RecvHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ use super::error::PeerError;
 use super::lifecycle::PeerState;
 use super::shared::Shared;
 use crate::link::LinkStream;
-use crate::message::{Channel, Request, StreamOptions};
+use crate::message::{Channel, Headers, Request, StreamOptions};
 use crate::pool::Lease;
 use crate::sync::any_executor::anywhere;
 use call::Call;
@@ -149,6 +149,28 @@ impl Peer {
             return anywhere(Box::pin(self.open_dedicated(&request, timeout)).as_mut()).await;
         }
         anywhere(pin!(self.open_shared(&request, timeout))).await
+    }
+
+    /// Begins a stream whose whole input is `input`, at the cost of a request, and returns what its handler writes. The
+    /// handler must flush what is to leave before it finishes.
+    ///
+    /// `None` means that nothing was sent: the input is long, there is no link yet, or the peer is too old. The caller
+    /// then needs [`open_stream`](Self::open_stream), as it does after the codes `UNSUPPORTED` and `DRAINING`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stream_on_lane(
+        &self,
+        channel: Channel,
+        headers: Headers,
+        ends: Option<Instant>,
+        input: Bytes,
+    ) -> Option<Box<dyn RecvHalf>> {
+        let shared = self.shared();
+        if shared.state.lock().lifecycle.state() == PeerState::Closed {
+            return None;
+        }
+        let lease = shared.pool.lease(&shared.node)?;
+        StreamRequest::new(channel, headers, ends, Duration::ZERO).ok()?.begin_on_lane(&lease, input)
     }
 
     async fn open_shared(&self, request: &StreamRequest, timeout: Duration) -> Result<LinkStream, PeerError> {

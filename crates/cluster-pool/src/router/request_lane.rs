@@ -34,7 +34,7 @@ use tokio_util::sync::ReusableBoxFuture;
 use super::memory::NO_MEMORY;
 use super::request_stream::send_answer;
 use super::requests::{Answer, Intake};
-use super::{Router, add, after_ms};
+use super::{Router, add, after_ms, lane_stream};
 use crate::handler::placement::has_threads;
 use crate::link::request_lane::{ANSWER_LEN_MAX, IN_FLIGHT_MAX};
 use crate::link::{InUse, Link, LinkStream};
@@ -240,7 +240,7 @@ impl Lane<'_> {
     /// Handles a stamp or a cancellation, or starts a request and polls it once.
     fn handle_frame(&mut self, kind: u16, body: Bytes, cx: &mut Context<'_>) -> Result<(), FrameError> {
         match kind {
-            wire::KIND_REQUEST => {}
+            wire::KIND_REQUEST | wire::KIND_LANE_STREAM => {}
             wire::KIND_STAMP => {
                 self.due = Some(self.link.clock().due(wire::read_number(body)?, Instant::now()));
                 return Ok(());
@@ -263,7 +263,11 @@ impl Lane<'_> {
         let due = self.due.unwrap_or_else(Instant::now);
         let deadline = after_ms(due, request.deadline_ms);
         let channel = request.channel;
+        let in_flight = self.in_flight.len();
         let work = async move {
+            if kind == wire::KIND_LANE_STREAM {
+                return (number, lane_stream::serve(router, link, number, request, in_flight).await);
+            }
             let Some(memory) = router.0.memory.hold_item(link, request.body.len() + request.headers.size()) else {
                 return (number, Some(router.overloaded(NO_MEMORY)));
             };

@@ -45,6 +45,8 @@ pub use limit::ConnectionLimit;
 pub const PROTOCOL_MIN: u16 = 1;
 /// The highest protocol version supported.
 pub const PROTOCOL_MAX: u16 = 2;
+/// The first protocol version in which a stream may begin on the request lane.
+pub(crate) const PROTOCOL_OF_LANE_STREAMS: u16 = 2;
 
 /// How long each side waits for the other: several round trips on the slowest path, with a loss or two.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
@@ -266,6 +268,7 @@ impl Heard {
             dial: claimed.dial,
             facts: Facts::decode(&claimed.facts)?,
             meta_version: claimed.meta_version,
+            protocol: claimed.protocol_max(),
             unpacks: claimed.unpacks(),
             offers_lifelines: claimed.offers_lifelines(),
             proof: claimed.proof,

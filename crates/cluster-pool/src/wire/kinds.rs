@@ -65,9 +65,12 @@ pub(crate) const KIND_WITHDRAWAL: u16 = 85;
 pub(crate) const KIND_ADMISSION: u16 = 86;
 /// In a streaming call: the checksum of the items that follow.
 pub(crate) const KIND_CHECKSUM: u16 = 87;
+/// On a lane of requests: a stream for a handler, with all of its input. It has the fields of a request there, with 0
+/// milliseconds for no deadline.
+pub(crate) const KIND_LANE_STREAM: u16 = 88;
 
 /// Whether this version knows a kind. An unknown kind belongs to a later version; a known one is a protocol error where
 /// it is not expected.
 pub(crate) const fn is_known(kind: u16) -> bool {
-    matches!(kind, KIND_LANE..=KIND_NUMBER | KIND_REQUEST..=KIND_CHECKSUM)
+    matches!(kind, KIND_LANE..=KIND_NUMBER | KIND_REQUEST..=KIND_LANE_STREAM)
 }

@@ -84,7 +84,10 @@ fn frames_are_written_as_0_9_0_writes_them() {
         ("requests", requests()),
         ("wide requests", wide_requests()),
         ("stamp", on_lane(|out| stamp(out, 8))),
-        ("request on a lane", on_lane(|out| lane_request(out, 7, Channel(5), 3_000, &none(), None, b"hi"))),
+        (
+            "request on a lane",
+            on_lane(|out| lane_request(out, (KIND_REQUEST, 7), Channel(5), 3_000, &none(), None, b"hi")),
+        ),
         ("given up", on_lane(|out| cancel_request(out, 7))),
         ("reply on a lane", on_lane(|out| lane_reply(out, 7, None, b"ok"))),
         ("refusal on a lane", on_lane(|out| lane_refusal(out, 7, CloseCode::OVERLOADED, "later"))),
@@ -166,7 +169,10 @@ fn a_checksum_ends_the_head_of_each_frame_with_a_value() {
     let item = keyed::Item { checksum, ..keyed_item(false, false) };
     for (name, written) in [
         ("message", on_lane(|out| drop(add_message(out, KIND_MESSAGE, Channel(0x0203), &none(), checksum, &hi)))),
-        ("request on a lane", on_lane(|out| lane_request(out, 7, Channel(5), 3_000, &none(), checksum, &hi))),
+        (
+            "request on a lane",
+            on_lane(|out| lane_request(out, (KIND_REQUEST, 7), Channel(5), 3_000, &none(), checksum, &hi)),
+        ),
         ("request with headers", joined(request_in_pieces(KIND_REQUEST, Channel(5), 3_000, &some(), checksum, &hi))),
         ("reply on a lane", on_lane(|out| lane_reply(out, 7, checksum, b"ok"))),
         ("keyed item", joined(keyed::item(&item))),
@@ -277,7 +283,7 @@ proptest! {
         let checksum = Checksum::from_raw(0x0b0a);
         let whole = |pieces: Pieces| later(pieces.concat().into());
         let asked = || RequestFrame { channel, deadline_ms: 77, headers: some(), checksum, body: carried.clone() };
-        let ask = later(on_lane(|out| lane_request(out, 3, channel, 77, &some(), checksum, &carried)));
+        let ask = later(on_lane(|out| lane_request(out, (KIND_REQUEST, 3), channel, 77, &some(), checksum, &carried)));
         prop_assert_eq!(read_lane_request(ask).unwrap(), (3, asked()));
         let answered = later(on_lane(|out| lane_refusal(out, 3, code, "no")));
         prop_assert_eq!(number_of_answer(KIND_REFUSAL, &answered).unwrap(), 3);

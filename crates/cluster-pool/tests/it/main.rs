@@ -24,6 +24,7 @@ mod interleaved;
 mod interrupted;
 mod isolation;
 mod keys;
+mod lane_streams;
 mod lanes;
 mod lifelines;
 mod limits;

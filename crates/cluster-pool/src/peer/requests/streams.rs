@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::transport::StreamPriority;
+use cluster_transport::transport::{RecvHalf, StreamPriority};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout_at};
 
@@ -20,7 +20,7 @@ use super::exchange::{NO_STREAM, open_error, wait_error, write_error};
 use crate::handler::context;
 use crate::link::stripes::{STRIPES, join};
 use crate::link::{AnyGuard, Link, LinkStream, StreamPermit, StreamRole};
-use crate::message::{Channel, Headers, HeadersTooLong};
+use crate::message::{Channel, Headers, HeadersTooLong, Request};
 use crate::peer::error::PeerError;
 use crate::pool::Lease;
 use crate::wire;
@@ -71,6 +71,13 @@ impl StreamRequest {
         Ok(link.wrap_for_application(stream, StreamRole::Opener))
     }
 
+    /// Begins it on the link's request lane with all of its input, if that is possible now.
+    pub(crate) fn begin_on_lane(self, link: &Link, input: Bytes) -> Option<Box<dyn RecvHalf>> {
+        let deadline_ms = self.deadline_ms();
+        let request = Request { headers: self.headers, ..Request::new(self.channel, input, self.timeout) };
+        link.stream_on_lane(&request, deadline_ms)
+    }
+
     /// Opens the streams of a large transfer on a link of its own. The lease ends with the streams.
     pub(crate) async fn open_bulk(&self, own: Lease) -> Result<LinkStream, PeerError> {
         let mut stripes = Vec::with_capacity(STRIPES);
@@ -88,17 +95,20 @@ impl StreamRequest {
         wait_error(link, self.timeout, link.stream_limit_reached().as_deref().unwrap_or(NO_STREAM))
     }
 
+    /// 0 stands for no deadline. One that is too far off for the wire must not end the stream early.
+    fn deadline_ms(&self) -> u32 {
+        let left = self.ends.map(|end| end.saturating_duration_since(Instant::now()).as_millis());
+        left.and_then(|ms| u32::try_from(ms.max(1)).ok()).unwrap_or(0)
+    }
+
     /// The first frame. `open` is the number of streams to handlers on this link, by which the receiver raises its
     /// limit.
     fn head(&self, open: usize) -> Bytes {
-        let left = self.ends.map(|end| end.saturating_duration_since(Instant::now()).as_millis());
-        // 0 stands for no deadline. One that is too far off for the wire must not end the stream early.
-        let deadline_ms = left.and_then(|ms| u32::try_from(ms.max(1)).ok()).unwrap_or(0);
         let (channel, headers) = (self.channel, self.headers.clone());
         wire::stream(&wire::StreamHeader {
             channel,
             headers,
-            deadline_ms,
+            deadline_ms: self.deadline_ms(),
             open: u32::try_from(open).unwrap_or(u32::MAX),
         })
     }

@@ -71,6 +71,10 @@ impl WireHello {
         self.range.protocol_max == 1 && self.flags & ADMITS_REQUESTS == 0
     }
 
+    pub(super) const fn protocol_max(&self) -> u16 {
+        self.range.protocol_max
+    }
+
     pub(super) const fn unpacks(&self) -> u8 {
         self.flags & UNPACKS
     }
@@ -137,7 +141,7 @@ impl Hello {
     fn to_wire(&self, class: LinkClass) -> WireHello {
         let lifelines = if self.offers_lifelines { OFFERS_LIFELINES } else { 0 };
         WireHello {
-            range: Range { protocol_min: PROTOCOL_MIN, protocol_max: PROTOCOL_MAX },
+            range: Range { protocol_min: PROTOCOL_MIN, protocol_max: self.protocol },
             cluster: self.cluster.to_string(),
             node: self.node.to_string(),
             client: self.client,

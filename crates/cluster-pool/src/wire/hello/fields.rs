@@ -39,6 +39,8 @@ pub struct Hello {
     /// Its signature over its name, life, incarnation, address, facts and metadata version, as made by membership;
     /// empty for none.
     pub proof: Vec<u8>,
+    /// The highest version of the protocol that it speaks.
+    pub protocol: u16,
     /// The [compressed](crate::Compression) bodies that it can read, one bit each. The pool sets this itself.
     pub unpacks: u8,
     /// Whether a client may hold a lifeline for each of its links. The pool sets this itself.
@@ -62,6 +64,7 @@ impl Hello {
             facts: Facts::NONE,
             meta_version: 0,
             proof: Vec::new(),
+            protocol: super::PROTOCOL_MAX,
             unpacks: 0,
             offers_lifelines: false,
         }

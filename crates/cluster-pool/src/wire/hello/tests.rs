@@ -22,6 +22,7 @@ fn hellos() -> [(&'static str, Hello, LinkClass); 7] {
         facts: Facts::of(Features::from_bits(0, 0b1_0010)),
         meta_version: 2,
         proof: vec![7; 3],
+        protocol: PROTOCOL_MAX,
         unpacks,
         offers_lifelines,
     };
@@ -49,7 +50,7 @@ fn a_hello_of_0_9_0_is_read_whatever_a_later_version_appends() {
     for (name, hello, class) in hellos() {
         for later in [&b""[..], b"+later"] {
             let said = codec::read(&[&of_0_9_0(name), later].concat()).unwrap();
-            assert!(!said.is_too_old(), "{name}");
+            assert!(!said.is_too_old() && said.protocol_max() < PROTOCOL_OF_LANE_STREAMS, "{name}");
             assert_eq!((said.cluster.as_str(), said.node.as_str(), said.client), ("prod", "db-1", hello.client));
             assert_eq!((said.life, said.incarnation, said.dial, said.draining), (0x0102_0304_0506_0708, 77, 3, true));
             assert_eq!((said.addr, said.link_class()), (hello.addr, class));
