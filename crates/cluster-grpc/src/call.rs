@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use cluster_manager::pool::Spawner;
 use cluster_manager::pool::client::CallOutcome;
 use cluster_manager::pool::link::LinkStream;
-use cluster_manager::pool::transport::{CloseCode, SendHalf};
+use cluster_manager::pool::transport::{CloseCode, RecvHalf, SendHalf};
 use cluster_manager::types::sync::Mutex;
 use http_body::Frame;
 use tokio::sync::oneshot;
@@ -42,18 +42,28 @@ pub(crate) async fn call(
     body: Body,
     ends: Option<Instant>,
 ) -> Result<http::Response<Answer>, Unanswered> {
-    let ends = ends.map(|ends| Box::pin(tokio::time::sleep_until(ends)));
-    let reading = Reading { receiving: Ok(Receiving::new(recv)), ends, reader: None, over: false };
-    let reading = Shared(Arc::new(Mutex::new(reading)));
+    let reading = Shared::new(recv, ends);
     let mut sending: Sending = Box::pin(send_body(send, body, reading.clone()));
     // Most requests have been sent completely by now. The rest of a longer one is sent while the response arrives.
     let (go_on, answer_dropped) = oneshot::channel();
     if poll_fn(|cx| Poll::Ready(sending.as_mut().poll(cx))).await.is_pending() {
         spawner.spawn(Box::pin(send_rest(sending, reading.clone(), answer_dropped)));
     }
+    response(reading, Some(go_on)).await
+}
+
+/// The same for a call whose whole request has been sent.
+pub(crate) async fn call_without_request(
+    recv: Box<dyn RecvHalf>,
+    ends: Option<Instant>,
+) -> Result<http::Response<Answer>, Unanswered> {
+    response(Shared::new(recv, ends), None).await
+}
+
+async fn response(reading: Shared, go_on: Option<oneshot::Sender<()>>) -> Result<http::Response<Answer>, Unanswered> {
     let status = match poll_fn(|cx| reading.0.lock().poll_received(cx)).await {
         Ok(Received::Metadata(metadata::HEADERS, headers)) => {
-            let mut response = http::Response::new(Answer { reading, go_on: Some(go_on) });
+            let mut response = http::Response::new(Answer { reading, go_on });
             *response.headers_mut() = headers;
             return Ok(response);
         }
@@ -72,7 +82,7 @@ async fn send_body(mut send: Box<dyn SendHalf>, body: Body, reading: Shared) -> 
     let sent = sending::send(&mut *send, &mut out, body).await;
     let flushed = match sent {
         // A request has no trailers.
-        Ok(_) => sending::flush(&mut *send, &mut out).await.map_err(Unsent::from),
+        Ok(_) => sending::write(&mut *send, &mut out).await.map_err(Unsent::from),
         Err(unsent) => Err(unsent),
     };
     match flushed {
@@ -119,6 +129,11 @@ async fn send_rest(mut sending: Sending, reading: Shared, answer_dropped: onesho
 struct Shared(Arc<Mutex<Reading>>);
 
 impl Shared {
+    fn new(recv: Box<dyn RecvHalf>, ends: Option<Instant>) -> Self {
+        let ends = ends.map(|ends| Box::pin(tokio::time::sleep_until(ends)));
+        Self(Arc::new(Mutex::new(Reading { receiving: Ok(Receiving::new(recv)), ends, reader: None, over: false })))
+    }
+
     /// What it shows about the host if the call has failed. A request that could not be produced shows nothing.
     fn failure(&self) -> CallOutcome {
         self.0.lock().receiving.as_ref().map_or(CallOutcome::Inconclusive, Receiving::failure)

@@ -14,10 +14,11 @@ use tonic::Status;
 use tonic::body::Body;
 use tower_service::Service;
 
-use crate::call::{Unanswered, call};
-use crate::metadata;
+use crate::call::{Unanswered, call, call_without_request};
 use crate::opening::open;
+use crate::peeked::Peeked;
 use crate::replay::Replay;
+use crate::{CHANNEL, metadata};
 
 /// Selects the members that may be called.
 type Filter = Arc<dyn Fn(&MemberInfo) -> bool + Send + Sync>;
@@ -90,6 +91,18 @@ impl MemberChannel {
         let ends = timeout(&parts.headers)?.map(|span| Instant::now() + span);
         let headers = head(&parts)?;
         let mut members = self.members()?;
+        // One poll finds the message, and a second the end.
+        let body = Peeked::new(body, 2);
+        if let Some(message) = body.only_message()
+            && let Some(recv) = self.cluster.stream_on_lane(&members[0], CHANNEL, headers.clone(), ends, message)
+        {
+            match call_without_request(recv, ends).await {
+                Err(Unanswered { refused: true, .. }) => {}
+                Err(Unanswered { status, .. }) => return Err(status),
+                Ok(response) => return Ok(response.map(Body::new)),
+            }
+        }
+        let body = Body::new(body);
         let (mut body, replay) = match members.len() {
             1 => (Some(body), None),
             _ => {

@@ -38,7 +38,9 @@ pub(crate) async fn send(send: &mut dyn SendHalf, out: &mut BytesMut, mut body: 
         let frame = match at_once {
             Poll::Ready(frame) => frame,
             Poll::Pending => {
-                flush(send, out).await?;
+                write(send, out).await?;
+                // A call that has begun on the request lane holds its response back until this.
+                send.flush().await?;
                 poll_fn(|cx| match Pin::new(&mut body).poll_frame(cx) {
                     Poll::Ready(frame) => Poll::Ready(Ok(frame)),
                     // The body may produce nothing for a long time, so also watch whether the peer has stopped reading.
@@ -62,11 +64,11 @@ async fn put(send: &mut dyn SendHalf, out: &mut BytesMut, data: Bytes) -> io::Re
         out.extend_from_slice(&data);
         return Ok(());
     }
-    flush(send, out).await?;
+    write(send, out).await?;
     send.write_shared(data).await
 }
 
-pub(crate) async fn flush(send: &mut dyn SendHalf, out: &mut BytesMut) -> io::Result<()> {
+pub(crate) async fn write(send: &mut dyn SendHalf, out: &mut BytesMut) -> io::Result<()> {
     if !out.is_empty() {
         send.write_all(&out.split()).await?;
     }

@@ -233,7 +233,7 @@ async fn say(send: &mut dyn SendHalf, response: http::Response<Body>) -> Result<
     if let Err(status) = metadata::framed_with_status(&mut out, metadata::TRAILERS, trailers) {
         metadata::framed(&mut out, metadata::TRAILERS, &trailers_of(&status)).map_err(Unsent::Failed)?;
     }
-    sending::flush(send, &mut out).await?;
+    sending::write(send, &mut out).await?;
     Ok(panic)
 }
 
@@ -242,7 +242,7 @@ async fn send_status(send: &mut dyn SendHalf, status: Status) -> Result<(), Unse
     let mut out = BytesMut::new();
     metadata::framed(&mut out, metadata::HEADERS, &http::HeaderMap::new()).map_err(Unsent::Failed)?;
     metadata::framed(&mut out, metadata::TRAILERS, &trailers_of(&status)).map_err(Unsent::Failed)?;
-    Ok(sending::flush(send, &mut out).await?)
+    Ok(sending::write(send, &mut out).await?)
 }
 
 fn trailers_of(status: &Status) -> http::HeaderMap {

@@ -13,8 +13,10 @@ const GUIDE: &str = include_str!("../../../../docs/guide/grpc.md");
 /// What a case observes over tonic's transport, and over links, where members and clients must see the same.
 async fn observe(case: impl AsyncFn(Rig) -> String) -> (String, String) {
     let over = async |transport| in_time(&format!("an end over {transport:?}"), case(Rig::over(transport).await)).await;
-    let (tonic, member, client) =
-        tokio::join!(over(Transport::Tonic), over(Transport::Links), Box::pin(over(Transport::Client)));
+    let [tonic, member, lane, client] =
+        [Transport::Tonic, Transport::Links, Transport::Lane, Transport::Client].map(|it| Box::pin(over(it)));
+    let (tonic, member, lane, client) = tokio::join!(tonic, member, lane, client);
+    assert_eq!(lane, member, "a call on the request lane differs from one on a stream");
     assert_eq!(client, member, "a client differs from a member");
     (tonic, member)
 }

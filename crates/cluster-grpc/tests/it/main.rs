@@ -12,9 +12,11 @@ mod waits;
 mod watches;
 
 use cluster_grpc::Services;
-use cluster_manager::{Authority, Cluster};
+use cluster_manager::{Authority, Channel, Cluster, Headers, NodeId};
 
-use crate::waits::meet;
+use crate::waits::{TIMEOUT, meet};
+
+const UNSERVED: Channel = Channel(60_000);
 
 async fn node(authority: &Authority, name: &str, services: Services) -> Cluster {
     let cluster = Cluster::local(name, authority).start().await.expect("it starts");
@@ -22,8 +24,24 @@ async fn node(authority: &Authority, name: &str, services: Services) -> Cluster 
     cluster
 }
 
-/// Node "a", which calls, and node "b", which serves.
+/// Node "a", which calls, and node "b", which serves. Small calls begin on the request lane.
 async fn pair(services: Services) -> (Cluster, Cluster) {
+    let (a, b) = pair_without_link(services).await;
+    open_lane(&a, b.node()).await;
+    let on_lane = a.stream_on_lane(b.node(), UNSERVED, Headers::new(), None, Default::default());
+    assert!(on_lane.is_some(), "the lane is open");
+    (a, b)
+}
+
+/// A link's second request opens its lane.
+async fn open_lane(from: &Cluster, to: &NodeId) {
+    for _ in 0..2 {
+        let _refused = from.request(to, UNSERVED, "", TIMEOUT).await;
+    }
+}
+
+/// The first three calls get streams of their own.
+async fn pair_without_link(services: Services) -> (Cluster, Cluster) {
     let authority = Cluster::local_authority("test").expect("an authority");
     let (a, b) = (node(&authority, "a", Services::new()).await, node(&authority, "b", services).await);
     b.join([a.local_addr()]).await.expect("joined");

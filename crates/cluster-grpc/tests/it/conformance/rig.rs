@@ -21,14 +21,17 @@ use tower::util::BoxCloneService;
 use tower::{BoxError, ServiceExt};
 
 use super::service::{Gate, Obedient};
-use crate::pair;
+use crate::{pair, pair_without_link};
 
 pub(super) type Channel = BoxCloneService<http::Request<Body>, http::Response<Body>, BoxError>;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Transport {
     Tonic,
+    /// Between members, with a stream for the call.
     Links,
+    /// Between members, with an open request lane.
+    Lane,
     Client,
 }
 
@@ -59,9 +62,12 @@ impl Rig {
                 let channel = endpoint.expect("an address").connect_lazy();
                 (BoxCloneService::new(channel.map_err(BoxError::from)), Box::new(server))
             }
-            Transport::Links => {
+            Transport::Links | Transport::Lane => {
                 let services = Services::new().with_layer(layer_fn(Gate), interop).with(checks).with(reflection);
-                let (a, b) = pair(services).await;
+                let (a, b) = match transport {
+                    Transport::Lane => pair(services).await,
+                    _ => pair_without_link(services).await,
+                };
                 (BoxCloneService::new(channel(&a, b.node()).map_err(BoxError::from)), Box::new((a, b)))
             }
             Transport::Client => {

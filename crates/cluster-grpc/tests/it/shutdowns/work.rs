@@ -130,6 +130,9 @@ impl Item {
                 self.note_result(reply.is_ok_and(|reply| reply.body.len() == len));
             }
             Kind::Grpc => {
+                if number.is_multiple_of(2) {
+                    crate::open_lane(&from, &to).await;
+                }
                 let request = EchoRequest { message: number.to_string() };
                 let reply = EchoClient::new(channel(&from, &to)).unary_echo(request).await;
                 self.note_result(reply.is_ok_and(|reply| reply.get_ref().message.len() == len));
