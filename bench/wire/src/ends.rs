@@ -38,8 +38,8 @@ pub(crate) fn word(value: &impl ValueEnum) -> String {
 }
 
 /// Runs one process, until its input ends.
-pub(crate) fn run(side: Side, role: Role, port: u16, dir: &Path) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+pub(crate) fn run(side: Side, role: Role, workers: usize, port: u16, dir: &Path) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()?;
     let mut lines = std::io::stdin().lines();
     if role == Role::Server {
         let _serving = runtime.block_on(side.serve(port, dir))?;
@@ -94,18 +94,30 @@ pub(crate) struct Block {
     pub(crate) outcome: Outcome,
 }
 
-/// The running processes of a side, each on a core of its own.
+/// The running processes of a side. Each has a core of its own if it has one worker.
 pub(crate) struct Ends {
     caller: Process,
     server: Process,
 }
 
 impl Ends {
-    pub(crate) fn start(network: &Network, program: &Path, side: Side, port: u16, dir: &Path) -> Result<Self> {
+    pub(crate) fn start(
+        network: &Network,
+        program: &Path,
+        side: Side,
+        workers: usize,
+        port: u16,
+        dir: &Path,
+    ) -> Result<Self> {
         let start = |role: Role| -> Result<Process> {
             let mut command = network.enter(role);
-            command.args(["taskset", "--cpu-list", &(role as u8).to_string()]).arg(program);
-            command.args(["end", &word(&side), &word(&role), &port.to_string()]).arg(dir);
+            if workers == 1 {
+                command.args(["taskset", "--cpu-list", &(role as u8).to_string()]);
+            }
+            command
+                .arg(program)
+                .args(["end", &word(&side), &word(&role), &workers.to_string(), &port.to_string()])
+                .arg(dir);
             let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
             let output = BufReader::new(child.stdout.take().context("no output")?);
             let mut process = Process { child, output };

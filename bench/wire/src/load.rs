@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::Parser;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
@@ -20,7 +21,10 @@ const ECHOES_FOR: Duration = Duration::from_millis(250);
 /// Beside a transfer, so many small requests start each millisecond.
 const REQUESTS_PER_TICK: usize = 2;
 
-/// One in so many of them, the first ones, fall into the transfer's start and do not count.
+/// The large echoes that are in flight beside them.
+const LARGE_IN_FLIGHT: usize = 8;
+
+/// One in so many of the small ones, the first ones, fall into the transfer's start and do not count.
 const WARM_UP_ONE_IN: usize = 5;
 
 #[derive(Debug, Clone, Copy, Parser)]
@@ -47,6 +51,10 @@ pub(crate) enum Load {
         sender: Role,
         chunks: usize,
     },
+    /// Small requests while so many large ones run, a few at a time.
+    BesideEchoes {
+        count: usize,
+    },
 }
 
 impl fmt::Display for Load {
@@ -57,6 +65,7 @@ impl fmt::Display for Load {
             Self::Items { len, count } => write!(f, "items {len} {count}"),
             Self::Transfer { sender, chunks } => write!(f, "transfer {} {chunks}", word(sender)),
             Self::Beside { sender, chunks } => write!(f, "beside {} {chunks}", word(sender)),
+            Self::BesideEchoes { count } => write!(f, "beside-echoes {count}"),
         }
     }
 }
@@ -77,7 +86,13 @@ impl Load {
                 caller.transfer(sender, chunks).await?;
                 (chunks * CHUNK_LEN, Vec::new())
             }
-            Self::Beside { sender, chunks } => (chunks * CHUNK_LEN, beside(&caller, sender, chunks).await?),
+            Self::Beside { sender, chunks } => {
+                let sending = Arc::clone(&caller);
+                (chunks * CHUNK_LEN, beside(&caller, async move { sending.transfer(sender, chunks).await }).await?)
+            }
+            Self::BesideEchoes { count } => {
+                (count * CHUNK_LEN, beside(&caller, large_echoes(Arc::clone(&caller), count)).await?)
+            }
         };
         Ok(Outcome { bytes: bytes as u64, latencies_us })
     }
@@ -105,10 +120,18 @@ async fn echoes(caller: &Arc<dyn Caller>, len: usize, in_flight: usize) -> Resul
     JoinSet::from_iter(workers).join_all().await.into_iter().sum()
 }
 
+async fn large_echoes(caller: Arc<dyn Caller>, count: usize) -> Result<()> {
+    let body = Bytes::from(vec![7; CHUNK_LEN]);
+    let echoes = stream::iter(0..count).map(Ok);
+    echoes.try_for_each_concurrent(LARGE_IN_FLIGHT, |_| echo(&*caller, &body)).await
+}
+
 /// Requests start on schedule, however long earlier ones take, and are timed from when they were due.
-async fn beside(caller: &Arc<dyn Caller>, sender: Role, chunks: usize) -> Result<Vec<u64>> {
-    let sending = Arc::clone(caller);
-    let mut transfer = tokio::spawn(async move { sending.transfer(sender, chunks).await });
+async fn beside(
+    caller: &Arc<dyn Caller>,
+    large: impl Future<Output = Result<()>> + Send + 'static,
+) -> Result<Vec<u64>> {
+    let mut transfer = tokio::spawn(large);
     let mut ticks = tokio::time::interval(Duration::from_millis(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
     let mut requests = JoinSet::new();

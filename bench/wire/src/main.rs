@@ -29,13 +29,13 @@ enum What {
     Compare(Plan),
     /// Runs one process of a side.
     #[command(hide = true)]
-    End { side: Side, role: Role, port: u16, dir: PathBuf },
+    End { side: Side, role: Role, workers: usize, port: u16, dir: PathBuf },
 }
 
 fn main() -> anyhow::Result<()> {
     match Cli::parse().what {
-        What::Check => network::Network::create().map(drop),
+        What::Check => network::Network::create(false).map(drop),
         What::Compare(plan) => tables::print(&plan),
-        What::End { side, role, port, dir } => ends::run(side, role, port, &dir),
+        What::End { side, role, workers, port, dir } => ends::run(side, role, workers, port, &dir),
     }
 }

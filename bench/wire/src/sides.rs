@@ -1,5 +1,6 @@
 //! What is compared. Each side has a server, and a caller that can apply every load.
 
+mod client;
 mod grpc;
 mod links;
 mod sealed;
@@ -27,7 +28,9 @@ const LARGE_FRAME_LEN: u32 = 1 << 20;
 pub(crate) enum Side {
     /// A complete node with its defaults.
     Links,
-    /// The same with `cluster-grpc`.
+    /// The same, but a client sends the echoes.
+    Client,
+    /// A node with `cluster-grpc`.
     Grpc,
     /// tonic over mutual TLS.
     Tonic,
@@ -65,7 +68,7 @@ impl Side {
     /// Serves until the result is dropped.
     pub(crate) async fn serve(self, port: u16, dir: &Path) -> Result<Box<dyn Any>> {
         Ok(match self {
-            Self::Links | Self::Grpc => Box::new(links::serve(port, dir).await?),
+            Self::Links | Self::Client | Self::Grpc => Box::new(links::serve(port, dir).await?),
             Self::Tonic => Box::new(grpc::serve(port, dir, None)?),
             Self::LargeFrames => Box::new(grpc::serve(port, dir, Some(LARGE_FRAME_LEN))?),
             Self::Rustls => Box::new(tls::serve(port, dir).await?),
@@ -76,6 +79,7 @@ impl Side {
     pub(crate) async fn connect(self, port: u16, dir: &Path) -> Result<Arc<dyn Caller>> {
         Ok(match self {
             Self::Links => Arc::new(links::connect(port, dir).await?),
+            Self::Client => Arc::new(client::connect(port, dir).await?),
             Self::Grpc => Arc::new(grpc::over_links(links::connect(port, dir).await?)),
             Self::Tonic => Arc::new(grpc::connect(port, dir, None).await?),
             Self::LargeFrames => Arc::new(grpc::connect(port, dir, Some(LARGE_FRAME_LEN)).await?),

@@ -39,6 +39,15 @@ pub(crate) struct Plan {
     /// Only the rows whose names contain this.
     #[arg(long, default_value = "")]
     rows: String,
+    /// The workers of each process. With more than one, the processes share the cores.
+    #[arg(long, default_value_t = 1)]
+    workers: usize,
+    /// Puts the caller behind a host that forwards its packets and has the limited interface.
+    #[arg(long)]
+    container: bool,
+    /// Sends the echoes of links from a client instead of a member.
+    #[arg(long)]
+    client: bool,
 }
 
 struct Contender {
@@ -56,24 +65,26 @@ struct Bench<'a> {
 }
 
 pub(crate) fn print(plan: &Plan) -> Result<()> {
-    let (network, dir, own) = (Network::create()?, tempfile::tempdir()?, std::env::current_exe()?);
+    let (network, dir, own) = (Network::create(plan.container)?, tempfile::tempdir()?, std::env::current_exe()?);
     sides::prepare(dir.path())?;
+    let links = if plan.client { Side::Client } else { Side::Links };
     let today = [
-        ("links", Side::Links),
+        ("links", links),
         ("tonic", Side::Tonic),
         ("gRPC on links", Side::Grpc),
         ("tonic, 1 MiB frames", Side::LargeFrames),
         ("rustls", Side::Rustls),
         ("limit", Side::Sealed),
     ];
-    let released = plan.released.iter().map(|program| ("released links", Side::Links, program));
+    let released = plan.released.iter().map(|program| ("released links", links, program));
     let mut contenders = Vec::new();
     for ((name, side, program), port) in
         today.map(|(name, side)| (name, side, &own)).into_iter().chain(released).zip(7_000..)
     {
-        contenders.push(Contender { name, ends: Ends::start(&network, program, side, port, dir.path())? });
+        contenders
+            .push(Contender { name, ends: Ends::start(&network, program, side, plan.workers, port, dir.path())? });
     }
-    let rival = Ends::start(&network, &own, Side::Sealed, 7_100, dir.path())?;
+    let rival = Ends::start(&network, &own, Side::Sealed, 1, 7_100, dir.path())?;
     let mut bench = Bench { network: &network, contenders, rival, rows: &plan.rows };
     for part in Part::value_variants().iter().filter(|part| plan.part.is_none_or(|only| only == **part)) {
         println!("## {}\n", part.to_possible_value().and_then(|it| it.get_help().cloned()).unwrap_or_default());
@@ -109,7 +120,14 @@ impl Bench<'_> {
 
     fn unlimited(&mut self) -> Result<()> {
         self.print_head("CPU time");
-        let sizes = [("64 B", 64), ("4 KiB", 4 * KIB), ("64 KiB", 64 * KIB), ("1 MiB", MIB)];
+        let sizes = [
+            ("64 B", 64),
+            ("4 KiB", 4 * KIB),
+            ("16 KiB", 16 * KIB),
+            ("64 KiB", 64 * KIB),
+            ("256 KiB", 256 * KIB),
+            ("1 MiB", MIB),
+        ];
         for ((size, len), in_flight) in sizes.into_iter().flat_map(|size| [(size, 1), (size, 32)]) {
             self.cpu_row(&format!("echo of {size}, {in_flight} in flight, us"), Load::Echoes { len, in_flight }, len)?;
         }
@@ -150,6 +168,8 @@ impl Bench<'_> {
                 let name = format!("64 B beside the {}'s transfer at {mbit} Mbit/s", word(&sender));
                 network.limited(sender, mbit, || self.latency_rows(&name, Load::Beside { sender, chunks }))?;
             }
+            let name = format!("64 B beside echoes of 256 KiB at {mbit} Mbit/s");
+            network.limited(Role::Caller, mbit, || self.latency_rows(&name, Load::BesideEchoes { count: chunks }))?;
         }
         Ok(())
     }

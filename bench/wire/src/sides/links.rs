@@ -18,10 +18,10 @@ use tokio::io::AsyncReadExt;
 use super::{Caller, call_transfer, grpc, serve_transfer};
 use crate::ends::{Role, word};
 
-const ECHO: Channel = Channel(1);
+pub(super) const ECHO: Channel = Channel(1);
 const MESSAGES: Channel = Channel(2);
 const TRANSFER: Channel = Channel(3);
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn prepare(dir: &Path) -> Result<()> {
     Ok(Pki::new(dir.join("pki")).init("bench".parse()?, UNIX_EPOCH.elapsed()?.as_secs())?)
@@ -63,12 +63,21 @@ async fn add_up(mut items: ItemReceiver<Bytes>, mut sum: ItemSender<u64>) -> Res
     Ok(())
 }
 
+/// 0.9.0 lacks the router's method of this name, because all its handlers are open to clients.
+#[allow(dead_code, reason = "only the build on 0.9.0 uses it")]
+trait OpenToClients {
+    fn open_to_clients(&self, _channel: Channel) {}
+}
+
+impl OpenToClients for Router {}
+
 pub(super) async fn serve(port: u16, dir: &Path) -> Result<Cluster> {
     let router = Router::builder()
         .on_request(ECHO, request_fn(|_, body: Bytes| async { Ok(body) }))
         .on_message(MESSAGES, message_fn(|_, _| async { Ok(()) }))
         .on_stream(TRANSFER, Arc::new(Transfers));
     let cluster = builder(Role::Server, port, dir)?.router(router.build()?).start().await?;
+    cluster.router().open_to_clients(ECHO);
     cluster.router().on_call::<Items, _, _>(|_from: Context, items, sum| add_up(items, sum))?;
     cluster_grpc::serve(&cluster, cluster_grpc::Services::new().with(grpc::Bench))?;
     Ok(cluster)
