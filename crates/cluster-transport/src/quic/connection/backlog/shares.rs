@@ -51,8 +51,8 @@ struct State<R> {
     readers: BTreeMap<u64, Weak<R>>,
     /// Those that have overtaken their streams.
     early_claims: BTreeMap<u64, Claim>,
-    /// The id of the two-way stream that is accepted next.
-    next_accepted: u64,
+    /// The ids of the two-way stream and of the one-way stream that are accepted next.
+    next_accepted: [u64; 2],
     /// How many head starts the peer may have taken since the connection began.
     head_starts: u64,
     /// The bytes by which paced streams may still grow.
@@ -98,7 +98,7 @@ impl<R> Shares<R> {
         let state = State {
             readers: BTreeMap::new(),
             early_claims: BTreeMap::new(),
-            next_accepted: u64::from(has_dialled),
+            next_accepted: [0, 2].map(|kind| kind + u64::from(has_dialled)),
             head_starts: HEAD_START_WINDOWS * counted / window,
             free: GROWTH_WINDOWS * counted,
         };
@@ -114,7 +114,7 @@ impl<R> Shares<R> {
         let mut state = self.state.lock();
         state.readers.insert(stream, reader);
         if state.is_yet_to_be_accepted(stream) {
-            state.next_accepted = stream + KINDS_OF_STREAMS;
+            state.next_accepted[direction_of(stream)] = stream + KINDS_OF_STREAMS;
         }
         state.early_claims.remove(&stream)
     }
@@ -173,8 +173,14 @@ impl<R> Shares<R> {
 
 impl<R> State<R> {
     const fn is_yet_to_be_accepted(&self, stream: u64) -> bool {
-        stream >= self.next_accepted && (stream - self.next_accepted).is_multiple_of(KINDS_OF_STREAMS)
+        let next = self.next_accepted[direction_of(stream)];
+        stream >= next && (stream - next).is_multiple_of(KINDS_OF_STREAMS)
     }
+}
+
+/// 0 for a two-way stream, and 1 for a one-way stream.
+const fn direction_of(stream: u64) -> usize {
+    (stream & 2 != 0) as usize
 }
 
 #[cfg(test)]
