@@ -87,22 +87,25 @@ impl MemberChannel {
     }
 
     async fn call(self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
-        let (parts, body) = request.into_parts();
+        let (parts, mut body) = request.into_parts();
         let ends = timeout(&parts.headers)?.map(|span| Instant::now() + span);
         let headers = head(&parts)?;
         let mut members = self.members()?;
-        // One poll finds the message, and a second the end.
-        let body = Peeked::new(body, 2);
-        if let Some(message) = body.only_message()
-            && let Some(recv) = self.cluster.stream_on_lane(&members[0], CHANNEL, headers.clone(), ends, message)
-        {
+        // Without a link the request stays unread, so that it can still be cancelled during the dial.
+        let only_message = || {
+            // One poll finds the message, and a second the end.
+            let peeked = Peeked::new(std::mem::take(&mut body), 2);
+            let message = peeked.only_message();
+            body = Body::new(peeked);
+            message
+        };
+        if let Some(recv) = self.cluster.stream_on_lane(&members[0], CHANNEL, headers.clone(), ends, only_message) {
             match call_without_request(recv, ends).await {
                 Err(Unanswered { refused: true, .. }) => {}
                 Err(Unanswered { status, .. }) => return Err(status),
                 Ok(response) => return Ok(response.map(Body::new)),
             }
         }
-        let body = Body::new(body);
         let (mut body, replay) = match members.len() {
             1 => (Some(body), None),
             _ => {

@@ -250,7 +250,7 @@ pub trait Connection: Send + Sync + fmt::Debug {
     async fn read_datagram(&self) -> Result<Bytes, ConnectionError>;
     /// The largest datagram that currently fits the path, in bytes.
     fn datagram_len_max(&self) -> usize;
-    /// Limits the streams that the peer may have open at once. One-way streams are limited to eight at most.
+    /// Limits the streams that the peer may have open at once. One-way streams are limited further.
     fn set_stream_limit(&self, limit: u32);
     /// Sets the class of an incoming connection, which is known only after the hello. It determines how much the peer
     /// may send ahead of the reader, and how fast this side sends. Does nothing if the transport makes no difference

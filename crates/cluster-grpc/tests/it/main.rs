@@ -28,7 +28,7 @@ async fn node(authority: &Authority, name: &str, services: Services) -> Cluster 
 async fn pair(services: Services) -> (Cluster, Cluster) {
     let (a, b) = pair_without_link(services).await;
     open_lane(&a, b.node()).await;
-    let on_lane = a.stream_on_lane(b.node(), UNSERVED, Headers::new(), None, Default::default());
+    let on_lane = a.stream_on_lane(b.node(), UNSERVED, Headers::new(), None, || Some("".into()));
     assert!(on_lane.is_some(), "the lane is open");
     (a, b)
 }

@@ -229,7 +229,7 @@ impl Cluster {
         channel: Channel,
         headers: cluster_pool::Headers,
         ends: Option<tokio::time::Instant>,
-        input: Bytes,
+        input: impl FnOnce() -> Option<Bytes>,
     ) -> Option<Box<dyn cluster_pool::transport::RecvHalf>> {
         self.0.peers.get(node).ok()?.stream_on_lane(channel, headers, ends, input)
     }

@@ -42,6 +42,13 @@ pub(crate) use cluster_transport::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESE
 /// streams late. Streams that the application opens with `Link::open_bi` take from the reserve too, without a permit.
 const REQUEST_STREAMS: usize = 80;
 
+/// How many streams that have begun on the request lane may be open at once. Each may need one of the peer's one-way
+/// streams for as long as it lasts, and long answers need the rest of those.
+const LANE_STREAMS_MAX: usize = 64;
+
+/// The streams in use from which the transport's first limits are raised.
+const STREAMS_TO_RAISE: usize = STREAMS_AT_FIRST as usize * 3 / 4;
+
 /// The most streams that a member is granted for its requests. Its limits on bytes are reached long before.
 const REQUEST_STREAMS_GRANTED: usize = 1 << 17;
 
@@ -80,6 +87,8 @@ pub(crate) struct Credit {
     streams_max: usize,
     /// For the streams that this side opens to handlers.
     streams: Arc<Semaphore>,
+    /// For those of them that begin on the request lane.
+    lane_streams: Arc<Semaphore>,
     /// The further limit on those, if this side is a client.
     pub(super) client_streams: Option<ClientStreams>,
     requests: Semaphore,
@@ -129,6 +138,7 @@ impl Credit {
             requester,
             streams_max,
             streams: Arc::new(Semaphore::new(streams_max)),
+            lane_streams: Arc::new(Semaphore::new(LANE_STREAMS_MAX)),
             client_streams: (requester == Requester::Client).then(ClientStreams::new),
             requests: Semaphore::new(request_streams),
             unadmitted: Semaphore::new(UNADMITTED_MAX),
@@ -177,11 +187,6 @@ impl Credit {
         Arc::clone(&self.streams).acquire_owned().await.expect("nobody closes it")
     }
 
-    /// The same, if that needs no wait.
-    pub(super) fn try_stream(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.streams).try_acquire_owned().ok()
-    }
-
     /// The streams to handlers that this side has open or is opening.
     pub(crate) fn streams_open(&self) -> usize {
         self.streams_max - self.streams.available_permits()
@@ -216,6 +221,16 @@ impl Drop for Handled<'_> {
 impl Link {
     pub(crate) fn credit(&self) -> &Credit {
         &self.0.credit
+    }
+
+    /// The permits of a stream that begins on the request lane, unless it would have to wait for them.
+    pub(super) fn permit_lane_stream(&self) -> Option<[OwnedSemaphorePermit; 2]> {
+        let credit = self.credit();
+        let on_lane = Arc::clone(&credit.lane_streams).try_acquire_owned().ok()?;
+        let to_handler = Arc::clone(&credit.streams).try_acquire_owned().ok()?;
+        // The first limit on one-way streams is too low for them.
+        self.grant(credit.streams_open().max(STREAMS_TO_RAISE));
+        Some([on_lane, to_handler])
     }
 
     /// Waits until fewer than `max` of the peer's streams are served, not counting lanes and those of handlers and of
@@ -348,7 +363,7 @@ impl Link {
         let in_use = streams + self.active_streams();
         // Each permitted stream costs memory even while it is unused, so the first limit stays until it is nearly
         // reached.
-        if in_use < STREAMS_AT_FIRST as usize * 3 / 4 || self.class() == LinkClass::Control {
+        if in_use < STREAMS_TO_RAISE || self.class() == LinkClass::Control {
             return;
         }
         // There may be many clients, and they are trusted less.

@@ -151,8 +151,8 @@ impl Peer {
         anywhere(pin!(self.open_shared(&request, timeout))).await
     }
 
-    /// Begins a stream whose whole input is `input`, at the cost of a request, and returns what its handler writes. The
-    /// handler must flush what is to leave before it finishes.
+    /// Begins a stream whose whole input is known, at the cost of a request, and returns what its handler writes. The
+    /// handler must flush what is to leave before it finishes. `input` is called only if there is a link.
     ///
     /// `None` means that nothing was sent: the input is long, there is no link yet, or the peer is too old. The caller
     /// then needs [`open_stream`](Self::open_stream), as it does after the codes `UNSUPPORTED` and `DRAINING`.
@@ -163,13 +163,14 @@ impl Peer {
         channel: Channel,
         headers: Headers,
         ends: Option<Instant>,
-        input: Bytes,
+        input: impl FnOnce() -> Option<Bytes>,
     ) -> Option<Box<dyn RecvHalf>> {
         let shared = self.shared();
         if shared.state.lock().lifecycle.state() == PeerState::Closed {
             return None;
         }
         let lease = shared.pool.lease(&shared.node)?;
+        let input = input()?;
         StreamRequest::new(channel, headers, ends, Duration::ZERO).ok()?.begin_on_lane(&lease, input)
     }
 

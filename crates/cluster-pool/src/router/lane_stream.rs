@@ -21,6 +21,7 @@ use super::{Router, after_ms};
 use crate::handler::placement::{has_threads, in_task};
 use crate::link::request_lane::ANSWER_LEN_MAX;
 use crate::link::{Link, LinkStream};
+use crate::message::Headers;
 use crate::wire::RequestFrame;
 
 /// A lane with so many requests and streams in flight takes no further stream. Its caller then opens one of its own.
@@ -37,15 +38,19 @@ pub(super) async fn serve(
     if !link.is_between_members() || in_flight >= IN_FLIGHT_MAX {
         return Some(Answer::NoHandler);
     }
+    if link.is_winding_down() {
+        return Some(Answer::Refusal(CloseCode::DRAINING, String::new()));
+    }
+    // A handler may last, and the lane's buffer must not stay for that.
+    let headers = Headers::from_bytes(Bytes::copy_from_slice(request.headers.as_bytes())).unwrap_or_default();
+    let input = io::Cursor::new(Bytes::copy_from_slice(&request.body));
+    drop((request.headers, request.body));
     // Zero stands for no deadline.
     let deadline = (request.deadline_ms > 0).then(|| after_ms(Instant::now(), request.deadline_ms));
-    let context = router.context(link, request.channel, request.headers, deadline);
+    let context = router.context(link, request.channel, headers, deadline);
     let (answer, answered) = oneshot::channel();
     let output =
         Output { link: link.clone(), number, in_flight, phase: Phase::Held(BytesMut::new()), answer: Some(answer) };
-    // A handler may last, and the lane's buffer must not stay for that.
-    let input = io::Cursor::new(Bytes::copy_from_slice(&request.body));
-    drop(request.body);
     let stream = LinkStream { send: Box::new(output), recv: Box::new(input) };
     let router = router.clone();
     let handling = Box::pin(async move { router.handle_stream(&context, stream).await });

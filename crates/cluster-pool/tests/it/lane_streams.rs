@@ -8,8 +8,10 @@ use cluster_pool::link::LinkStream;
 use cluster_pool::transport::{RecvHalf, stream_code};
 use cluster_pool::{
     Channel, CloseCode, ConnectionPool, Context, Headers, Hello, LinkClass, OwnedPeer, PeerConfig, PoolConfig,
-    QuicConfig, QuicTransport, Router, Serving, Transport, stream_fn,
+    QuicConfig, QuicTransport, Router, Serving, Transport, request_fn, stream_fn,
 };
+use futures_util::FutureExt;
+use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -50,7 +52,7 @@ impl Pair {
     }
 
     fn begin(&self, channel: Channel) -> Box<dyn RecvHalf> {
-        self.peer.stream_on_lane(channel, Headers::new(), None, Bytes::from("input")).expect("the lane is open")
+        self.peer.stream_on_lane(channel, Headers::new(), None, || Some("input".into())).expect("the lane is open")
     }
 
     async fn stream(&mut self) -> (Box<dyn RecvHalf>, LinkStream) {
@@ -100,7 +102,7 @@ async fn the_handler_gets_the_headers_and_a_deadline_only_if_there_is_one() {
     for ends in [None, Some(Instant::now() + TIMEOUT)] {
         let mut headers = Headers::new();
         headers.append("name", "value").unwrap();
-        let _output = pair.peer.stream_on_lane(STREAMS, headers, ends, Bytes::new()).unwrap();
+        let _output = pair.peer.stream_on_lane(STREAMS, headers, ends, || Some(Bytes::new())).unwrap();
         let (context, _stream) = in_time("a stream", pair.accepted.recv()).await.unwrap();
         assert_eq!(context.headers().text("name"), Some("value"));
         assert_eq!(context.time_left().map(|left| left > TIMEOUT / 2), ends.map(|_| true));
@@ -175,10 +177,54 @@ async fn a_missing_handler_and_a_lost_link_are_told_apart() {
     assert_eq!((error.kind(), stream_code(&error)), (io::ErrorKind::NotConnected, None), "{error}");
 }
 
+/// Each keeps a one-way stream, of which a quiet link permits only a few.
+#[tokio::test]
+async fn as_many_as_may_begin_on_the_lane_can_last_and_leave_room_for_long_replies() {
+    let mut pair = Pair::new().await;
+    let lasting = stream_fn(|_, mut stream: LinkStream| async move {
+        stream.send.write_u8(7).await.unwrap();
+        stream.send.flush().await.unwrap();
+        std::future::pending::<()>().await;
+    });
+    pair.server.router.on_stream(Channel(8), lasting).unwrap();
+    let long = request_fn(|_, _: Bytes| async { Ok(Bytes::from(vec![7; 100_000])) });
+    pair.server.router.on_request(Channel(9), long).unwrap();
+    let begin = || pair.peer.stream_on_lane(Channel(8), Headers::new(), None, || Some(Bytes::new()));
+    let mut outputs: Vec<_> = std::iter::from_fn(begin).take(200).collect();
+    assert_eq!(outputs.len(), 64);
+    for output in &mut outputs {
+        assert_eq!(in_time("a byte", output.read_u8()).await.unwrap(), 7);
+    }
+    let replies = join_all((0..100).map(|_| pair.peer.request(Channel(9), "x", TIMEOUT))).await;
+    assert!(replies.into_iter().all(|reply| reply.unwrap().body.len() == 100_000));
+    outputs.pop();
+    pair.stream().await;
+}
+
+/// So many other streams have used up the head starts that this one's credit grows only as it is read.
+#[tokio::test]
+async fn long_output_arrives_beside_many_unread_streams() {
+    let mut pair = Pair::new().await;
+    let mut unread = Vec::new();
+    for _ in 0..80 {
+        let opened = pair.peer.open_stream(STREAMS, TIMEOUT).await.unwrap();
+        let (_, mut accepted) = in_time("a stream", pair.accepted.recv()).await.unwrap();
+        // This takes a head start while there is one, and otherwise waits.
+        let _written = accepted.send.write_all(&vec![7; 40_000]).now_or_never();
+        unread.push((opened, accepted));
+    }
+    let (mut output, mut stream) = pair.stream().await;
+    let write = async {
+        in_time("room", stream.send.write_all(&vec![7; 2 << 20])).await.unwrap();
+        stream.send.finish();
+    };
+    assert_eq!(tokio::join!(write, read_all(&mut *output)).1.unwrap().len(), 2 << 20);
+}
+
 #[tokio::test]
 async fn a_long_input_is_not_sent() {
     let pair = Pair::new().await;
-    let begin = |len| pair.peer.stream_on_lane(Channel(9), Headers::new(), None, vec![7; len].into());
+    let begin = |len| pair.peer.stream_on_lane(Channel(9), Headers::new(), None, || Some(vec![7; len].into()));
     assert!(begin(4_096).is_some() && begin(4_097).is_none());
 }
 
@@ -195,5 +241,5 @@ async fn a_peer_of_0_9_0_is_sent_none() {
     let mut caller = Speaker::new(&credentials(&authority, "a"), Router::new());
     let peer = caller.peer_at(old.name().clone(), addr, PeerConfig::default());
     open_lane(&peer).await;
-    assert!(peer.stream_on_lane(STREAMS, Headers::new(), None, Bytes::new()).is_none());
+    assert!(peer.stream_on_lane(STREAMS, Headers::new(), None, || Some(Bytes::new())).is_none());
 }

@@ -48,8 +48,8 @@ pub(crate) const fn uni_streams(streams: u32) -> u32 {
     match streams {
         0..8 => streams,
         8..STREAMS_RESERVED => 8,
-        // A busy link may have many long answers at once.
-        _ => 64,
+        // A busy link may have many long answers at once, beside the 64 streams that may have begun on its request lane.
+        _ => 144,
     }
 }
 

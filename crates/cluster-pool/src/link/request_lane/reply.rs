@@ -25,20 +25,18 @@ impl Link {
         if !is_offered || self.0.requests.state.lock().in_flight.len() >= IN_FLIGHT_MAX {
             return None;
         }
-        let permit = self.credit().try_stream()?;
-        // The handler may need a one-way stream for as long as it runs.
-        self.grant(self.credit().streams_open());
+        let permits = self.permit_lane_stream()?;
         let _counted_early = self.in_use();
         let slot = self.put_on_lane(wire::KIND_LANE_STREAM, request, Instant::now(), deadline_ms)?;
         self.note_stream_opened();
-        Some(Box::new(Reply { link: self.clone(), phase: Phase::Awaited { slot }, _permit: permit }))
+        Some(Box::new(Reply { link: self.clone(), phase: Phase::Awaited { slot }, _permits: permits }))
     }
 }
 
 struct Reply {
     link: Link,
     phase: Phase,
-    _permit: OwnedSemaphorePermit,
+    _permits: [OwnedSemaphorePermit; 2],
 }
 
 enum Phase {
