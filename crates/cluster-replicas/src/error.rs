@@ -90,6 +90,16 @@ pub enum StoreError {
         /// What is wrong, and what to do.
         reason: String,
     },
+    /// Another store has the directory, in this process or another, or a deletion of one still runs. Nothing was changed.
+    #[error(
+        "the directory {} is in use by another store, or by its deletion: stop that store, or let the deletion end",
+        .directory.display()
+    )]
+    #[non_exhaustive]
+    InUse {
+        /// The directory.
+        directory: PathBuf,
+    },
     /// The application has a handler for requests on the channel that the library reserves.
     #[error(transparent)]
     Channel(#[from] ChannelTaken),

@@ -25,11 +25,10 @@ mod store;
 pub use error::{ChangeError, CopyError, HandoffError, ReplicaError, StoreError};
 pub use protocol::change::{Change, FirstLayout, NewStore, Plan};
 pub use protocol::id::{DiskId, LayoutId};
-pub use protocol::keeper::KeyFilter;
 pub use protocol::layout::{Layout, Phase};
 #[doc(hidden)]
 pub use protocol::parsers::check_parsers;
 pub use protocol::progress::{Status, StoreStatus};
 pub use protocol::ring::{Ring, Slot};
 pub use replicas::Replicas;
-pub use store::{Copier, Handoff, LAYOUT_FILE, Store};
+pub use store::{Copier, Handoff, KeyFilter, LAYOUT_FILE, Store};

@@ -20,9 +20,9 @@ use tokio_util::task::TaskTracker;
 use crate::error::{HandoffError, StoreError};
 use crate::node::Polled;
 use crate::protocol::id::DiskId;
-use crate::protocol::keeper::KeyFilter;
 use crate::replicas::Replicas;
 pub use copy::Copier;
+pub use delete::KeyFilter;
 pub use file::LAYOUT_FILE;
 use file::LayoutFile;
 use handler::Fenced;
@@ -57,16 +57,17 @@ impl Replicas {
     /// calls `handoff` when the layout changes, and again after a pause if that fails or panics. A copy may run while an
     /// earlier deletion still does.
     ///
+    /// It locks `layout.lock` in that directory until its node has stopped and its last deletion has ended.
+    ///
     /// # Rules for the application
     /// - Reply to a write only when it is on disk and visible to scans.
     /// - Writes arrive repeatedly and in any order, so keep the higher of two versions. Delete by writing a tombstone.
     /// - Never lose data without the layout file. After restoring a snapshot, remove that file and replace the store.
     /// - Stop the store before its directory is emptied or unmounted. It notices that only when the layout changes.
-    /// - Let one store at a time use the directory. Start none while a deletion of an earlier one still runs, which it can
-    ///   after its node has ended.
     ///
     /// # Errors
-    /// The file cannot be read or written, is damaged, or has another node's name. Or this is a client, or a store already.
+    /// The file cannot be read or written, is damaged, or has another node's name. Or the directory stays locked for two
+    /// seconds. Or this is a client, or a store already.
     ///
     /// # Cancel safety
     /// If the future is dropped, no store has started, but the file may still be written.
@@ -84,7 +85,7 @@ impl Replicas {
         let cluster = cluster.ok_or(StoreError::Stopped)?;
         self.serving.clone()?;
         let _starting = member.store_start.try_acquire().map_err(|_taken| StoreError::Twice)?;
-        let file = LayoutFile::new(cluster.storage(), directory);
+        let file = LayoutFile::lock(cluster.storage(), directory).await?;
         let record = file.open(&self.node, &member.name).await?;
         let (acceptor, motions) = mpsc::channel(MOTIONS_MAX);
         member.store_start.close();
@@ -130,14 +131,15 @@ impl fmt::Debug for Store {
 }
 
 /// The application's scans get tasks of their own, so that they delay no vote. A shutdown waits for a write of the file and
-/// for a deletion, either of which could otherwise undo the work of a successor in the same process.
+/// for a deletion, because each of these tasks keeps a successor out of the directory.
 fn spawn_tasks(cluster: &Cluster, state: &Arc<State>, file: LayoutFile, motions: mpsc::Receiver<Polled>) {
     let tasks = TaskTracker::new();
+    let lock = Arc::clone(&file.lock);
     let work = [
         vote::keep_file(Arc::clone(state), file, motions).boxed(),
         vote::propose(Arc::clone(state)).boxed(),
         copy::run(Arc::clone(state)).boxed(),
-        delete::run(Arc::clone(state)).boxed(),
+        delete::run(Arc::clone(state), lock).boxed(),
     ];
     for task in work {
         cluster.spawner().spawn(Box::pin(tasks.track_future(task)));

@@ -7,6 +7,7 @@ mod replacing;
 mod tests;
 
 use std::fmt;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -49,6 +50,10 @@ use files::SystemFiles;
 ///
 ///     fn remove_unfinished(&self, path: &Path) -> io::Result<usize> {
 ///         self.disk.remove_unfinished(path)
+///     }
+///
+///     async fn lock(&self, path: &Path) -> io::Result<Box<dyn std::fmt::Debug + Send + Sync>> {
+///         self.disk.lock(path).await
 ///     }
 /// }
 ///
@@ -101,6 +106,16 @@ pub trait Storage: Send + Sync + fmt::Debug {
     fn remove_unfinished(&self, _path: &Path) -> io::Result<usize> {
         Ok(0)
     }
+
+    /// Creates a file if it is missing, and locks it until the result is dropped or the process ends. A store of
+    /// `cluster-replicas` keeps others out of its directory with this. By default nothing is locked, which suits only a
+    /// disk that one node has to itself, such as a simulated one.
+    ///
+    /// # Errors
+    /// The error of the system; [`io::ErrorKind::WouldBlock`] if the file is locked already, even by this process.
+    async fn lock(&self, _path: &Path) -> io::Result<Box<dyn fmt::Debug + Send + Sync>> {
+        Ok(Box::new(()))
+    }
 }
 
 /// The longest file that is read, in MiB: the state of 400,000 members.
@@ -143,6 +158,16 @@ impl Storage for SystemStorage {
 
     fn remove_unfinished(&self, path: &Path) -> io::Result<usize> {
         replacing::remove_unfinished(&SystemFiles, &resolved(path))
+    }
+
+    async fn lock(&self, path: &Path) -> io::Result<Box<dyn fmt::Debug + Send + Sync>> {
+        let path = path.to_owned();
+        let locked = tokio::task::spawn_blocking(move || -> io::Result<File> {
+            let file = File::options().write(true).create(true).truncate(false).open(path)?;
+            file.try_lock()?;
+            Ok(file)
+        });
+        Ok(Box::new(locked.await.map_err(io::Error::other)??))
     }
 }
 

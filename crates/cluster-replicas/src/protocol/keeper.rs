@@ -3,8 +3,6 @@
 //! It acts only on what is in its layout file. A method that would change the file returns the new [`Record`]. The driver
 //! writes one at a time, and calls [`Keeper::handle_saved`] before it sends the answer that goes with it.
 
-use cluster_manager::Placement;
-
 use super::agreement::{Answer, Motion, Proposal, Vote};
 use super::fence::{Fence, Refusal};
 use super::id::DiskId;
@@ -14,23 +12,15 @@ use super::planted::Bug;
 use super::progress::due_successor;
 use super::record::Record;
 
-/// The keys that a store does not own, and is to delete. Cheap to clone.
-///
-/// Use it only until the handoff returns. After that, the store may be given some of these keys again.
+/// The keys that a store does not own under one layout.
 #[derive(Debug, Clone)]
-pub struct KeyFilter {
+pub(crate) struct Unowned {
     layout: Layout,
     disk: DiskId,
 }
 
-impl KeyFilter {
-    /// Whether to delete this key. Give the same bytes as to [`Replicas::write`](crate::Replicas::write).
-    #[must_use]
-    pub fn contains(&self, key: impl AsRef<[u8]>) -> bool {
-        self.contains_hash(Placement::hash(key.as_ref()))
-    }
-
-    pub(super) fn contains_hash(&self, hash: u64) -> bool {
+impl Unowned {
+    pub(crate) fn contains_hash(&self, hash: u64) -> bool {
         self.layout.last_ring().owners(hash, self.layout.replicas()).all(|owner| owner.disk != self.disk)
     }
 }
@@ -42,7 +32,7 @@ pub(crate) struct Keeper {
     copied: u64,
     deleted: u64,
     /// The deletion that runs. It may have begun under an earlier version.
-    deletion: Option<KeyFilter>,
+    deletion: Option<Unowned>,
     /// Whether the file has vanished under the running store, which then no longer speaks for its disk.
     is_lost: bool,
 }
@@ -165,9 +155,9 @@ impl Keeper {
     }
 
     /// Begins a deletion if one is due and none runs. Its keys are refused until it ends.
-    pub(crate) fn begin_deletion(&mut self) -> Option<KeyFilter> {
+    pub(crate) fn begin_deletion(&mut self) -> Option<Unowned> {
         let layout = self.due_deletion().filter(|_| self.deletion.is_none())?;
-        self.deletion = Some(KeyFilter { layout: layout.clone(), disk: self.saved.disk });
+        self.deletion = Some(Unowned { layout: layout.clone(), disk: self.saved.disk });
         self.deletion.clone()
     }
 

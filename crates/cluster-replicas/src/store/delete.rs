@@ -2,12 +2,33 @@
 
 use std::sync::Arc;
 
+use cluster_manager::Placement;
 use tokio::time::sleep;
 
 use super::Handoff;
+use super::file::Lock;
 use super::state::{RETRY_MAX, RETRY_MIN, State, Work};
+use crate::protocol::keeper::Unowned;
 
-pub(super) async fn run(state: Arc<State>) {
+/// The keys that a store does not own, and is to delete. Cheap to clone.
+///
+/// Drop it before the handoff returns. After that, the store may be given some of these keys again. No other store can
+/// start on the directory while it exists, so a thread that has it is safe even if the node's runtime ends.
+#[derive(Debug, Clone)]
+pub struct KeyFilter {
+    keys: Unowned,
+    _lock: Lock,
+}
+
+impl KeyFilter {
+    /// Whether to delete this key. Give the same bytes as to [`Replicas::write`](crate::Replicas::write).
+    #[must_use]
+    pub fn contains(&self, key: impl AsRef<[u8]>) -> bool {
+        self.keys.contains_hash(Placement::hash(key.as_ref()))
+    }
+}
+
+pub(super) async fn run(state: Arc<State>, lock: Lock) {
     let mut pause = RETRY_MIN;
     let begin = || {
         let mut keeper = state.keeper.write();
@@ -15,6 +36,7 @@ pub(super) async fn run(state: Arc<State>) {
     };
     while let Some((keys, version)) = state.until(begin).await {
         state.announce();
+        let keys = KeyFilter { keys, _lock: Arc::clone(&lock) };
         let outcome = state.hand_off(Handoff::Delete(keys)).await;
         state.update(|keeper| keeper.handle_deletion_end(outcome.is_ok()));
         if let Err(reason) = outcome {

@@ -1,10 +1,12 @@
-//! Reads and writes a store's layout file.
+//! Locks a store's directory, and reads and writes its layout file.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
 
 use cluster_manager::{NodeId, Storage};
+use tokio::time::{Instant, sleep};
 
 use crate::error::StoreError;
 use crate::node::Node;
@@ -14,15 +16,42 @@ use crate::protocol::record::Record;
 /// The name of the file that a store keeps beside its data.
 pub const LAYOUT_FILE: &str = "layout.json";
 
+/// The layout file cannot carry the lock, because each write replaces it.
+const LOCK_FILE: &str = "layout.lock";
+
+/// A node that was just dropped or killed needs a moment to let go.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+const LOCK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Keeps other stores out of the directory. Whatever could undo their work has a clone.
+pub(super) type Lock = Arc<dyn fmt::Debug + Send + Sync>;
+
 #[derive(Debug)]
 pub(super) struct LayoutFile {
     storage: Arc<dyn Storage>,
     path: PathBuf,
+    pub(super) lock: Lock,
 }
 
 impl LayoutFile {
-    pub(super) fn new(storage: Arc<dyn Storage>, directory: &Path) -> Self {
-        Self { storage, path: directory.join(LAYOUT_FILE) }
+    pub(super) async fn lock(storage: Arc<dyn Storage>, directory: &Path) -> Result<Self, StoreError> {
+        let (path, lock_path) = (directory.join(LAYOUT_FILE), directory.join(LOCK_FILE));
+        let deadline = Instant::now() + LOCK_TIMEOUT;
+        loop {
+            let source = match storage.lock(&lock_path).await {
+                Ok(lock) => return Ok(Self { storage, path, lock: lock.into() }),
+                Err(source) => source,
+            };
+            match source.kind() {
+                io::ErrorKind::WouldBlock if Instant::now() < deadline => sleep(LOCK_INTERVAL).await,
+                io::ErrorKind::WouldBlock => return Err(StoreError::InUse { directory: directory.to_owned() }),
+                io::ErrorKind::NotFound => {
+                    let reason = "its directory does not exist. Create it, or mount its disk".to_owned();
+                    return Err(StoreError::Unusable { path, reason });
+                }
+                _ => return Err(StoreError::Io { path: lock_path, source }),
+            }
+        }
     }
 
     /// Reads the file or draws a new disk id, and tells the node of the layout.
@@ -49,13 +78,8 @@ impl LayoutFile {
             tracing::warn!(path = %self.path.display(), %error, "temporary files of the layout cannot be removed");
         }
         // The last process may have died before its write was synced, and a power cut could still undo that.
-        match self.storage.replace(&self.path, record.encode()).await {
-            Ok(()) => Ok(record),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Err(unusable("its directory does not exist. Create it, or mount its disk".to_owned()))
-            }
-            Err(error) => Err(failed(error)),
-        }
+        self.storage.replace(&self.path, record.encode()).await.map_err(failed)?;
+        Ok(record)
     }
 
     pub(super) async fn save(&self, record: &Record) -> Result<(), Unsaved> {

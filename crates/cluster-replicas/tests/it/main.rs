@@ -4,6 +4,7 @@ mod campaign;
 mod changes;
 mod costs;
 mod db;
+mod directory;
 mod fleet;
 mod guards;
 mod losses;
