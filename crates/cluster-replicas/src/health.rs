@@ -121,6 +121,9 @@ fn empty(layout: &Layout, notices: &Notices) -> Option<String> {
 
 fn stall(layout: &Layout, notices: &Notices) -> Option<String> {
     let obstacles = Some(obstacles(layout, notices)).filter(|obstacles| !obstacles.is_empty())?.join("; ");
-    let remedy = if layout.phase() == Phase::Copying { ", or run `cluster layout abandon`" } else { "" };
+    let remedy = match layout.phase() {
+        Phase::Copying => format!(", or run `cluster layout abandon --if-version {}`", layout.version()),
+        _ => String::new(),
+    };
     Some(format!("the change of the layout cannot finish {} ({obstacles}): restore the stores{remedy}", layout.phase()))
 }

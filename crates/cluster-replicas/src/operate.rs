@@ -111,7 +111,7 @@ impl Replicas {
         let command = Command::begin(&self.node, timeout)?;
         let layout = command.layout_from(version).await?;
         let refusal = match layout.phase() {
-            Phase::Copying if layout.version() != version => "another change is copying now: look at the layout again",
+            Phase::Copying if layout.version() != version => "another version is copying: look at the layout again",
             Phase::Copying => return command.propose(Proposal { value: layout.abandoned(), base: Some(layout) }).await,
             Phase::Stable => "the layout is stable, so there is no change to abandon",
             Phase::Switching => {

@@ -35,9 +35,9 @@ pub(crate) async fn answer(replicas: &Replicas, request: LayerRequest) -> Result
         (true, "create") => replicas.create(&first_layout(parameters)?, CHANGE_TIMEOUT).await,
         (true, "apply") => replicas.apply(&plan(replicas, parameters).await?, CHANGE_TIMEOUT).await,
         (true, "abandon") => {
+            let version = parameters.required("version")?;
             parameters.finish()?;
-            let present = replicas.status(READ_TIMEOUT).await.map_err(refusal)?.layout;
-            replicas.abandon(present.as_ref().map_or(0, Layout::version), CHANGE_TIMEOUT).await
+            replicas.abandon(version, CHANGE_TIMEOUT).await
         }
         _ => {
             let routes = "the routes of a layout are GET status, and POST create, plan, apply and abandon";
@@ -79,8 +79,7 @@ fn first_layout(mut parameters: Parameters) -> Result<FirstLayout, LayerError> {
     if let Some(other) = weights.keys().next() {
         return Err(LayerError::Invalid(format!("{other} has a weight, but is not among the stores")));
     }
-    let replicas = parameters.one("replicas")?.ok_or_else(|| invalid("replicas", "it is missing"))?;
-    let mut first = FirstLayout::new(stores, replicas);
+    let mut first = FirstLayout::new(stores, parameters.required("replicas")?);
     first.expect = parameters.one::<PlacementId>("expect")?;
     parameters.finish()?;
     Ok(first)
@@ -131,6 +130,10 @@ struct Parameters(BTreeMap<String, String>);
 impl Parameters {
     fn one<T: FromStr<Err: Display>>(&mut self, name: &str) -> Result<Option<T>, LayerError> {
         self.0.remove(name).map(|text| parse(name, &text)).transpose()
+    }
+
+    fn required<T: FromStr<Err: Display>>(&mut self, name: &str) -> Result<T, LayerError> {
+        self.one(name)?.ok_or_else(|| invalid(name, "it is missing"))
     }
 
     fn list<T: FromStr<Err: Display>>(&mut self, name: &str) -> Result<Vec<T>, LayerError> {

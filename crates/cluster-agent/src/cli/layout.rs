@@ -30,7 +30,7 @@ pub(crate) enum LayoutCommand {
     /// Add, remove, replace or alter stores, and show the share of keys that move
     Apply(ApplyArgs),
     /// Give up a change that is still copying, and return to the former stores
-    Abandon(LayoutOutput),
+    Abandon(AbandonArgs),
 }
 
 impl LayoutCommand {
@@ -39,14 +39,14 @@ impl LayoutCommand {
             Self::Show(output)
             | Self::Create(CreateArgs { output, .. })
             | Self::Apply(ApplyArgs { output, .. })
-            | Self::Abandon(output) => output,
+            | Self::Abandon(AbandonArgs { output, .. }) => output,
         }
     }
 }
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LayoutOutput {
-    /// Wait until the layout is stable, and fail if that takes longer than this
+    /// Wait until the layout is stable and its running stores have ended their deletions, and fail if that takes longer than this
     #[arg(long, value_name = "DURATION")]
     pub(crate) wait: Option<humantime::Duration>,
     /// Print JSON instead of text
@@ -101,6 +101,15 @@ pub(crate) struct ApplyArgs {
     /// Fail unless the layout still has this version, such as that of a dry run
     #[arg(long, value_name = "VERSION")]
     pub(crate) if_version: Option<u64>,
+    #[command(flatten)]
+    pub(crate) output: LayoutOutput,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct AbandonArgs {
+    /// The version that is copying, as `cluster layout` shows it. No other change is abandoned
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) if_version: u64,
     #[command(flatten)]
     pub(crate) output: LayoutOutput,
 }

@@ -44,9 +44,9 @@ pub(crate) async fn layout(agent: &Agent, command: LayoutCommand) -> Result<(), 
         LayoutCommand::Show(output) => show(agent, output).await,
         LayoutCommand::Create(args) => create(agent, args).await,
         LayoutCommand::Apply(args) => apply(agent, args).await,
-        LayoutCommand::Abandon(output) => {
-            let body = post(agent, "abandon", json!({})).await?;
-            finish(agent, &body, &output, "the change is abandoned").await
+        LayoutCommand::Abandon(args) => {
+            let body = post(agent, "abandon", json!({ "version": args.if_version.to_string() })).await?;
+            finish(agent, &body, &args.output, "the change is abandoned").await
         }
     }
 }
@@ -114,7 +114,7 @@ async fn apply(agent: &Agent, args: ApplyArgs) -> Result<(), Failure> {
     finish(agent, &body, &args.output, "the change has begun").await
 }
 
-/// Reports a new version and, with `--wait`, waits until its stores are those of a stable layout.
+/// Reports a new version and, with `--wait`, waits until its change has ended, deletions included.
 async fn finish(agent: &Agent, body: &[u8], output: &LayoutOutput, what: &str) -> Result<(), Failure> {
     let Changed { layout: made } = parsed(body)?;
     if output.json {
@@ -122,17 +122,25 @@ async fn finish(agent: &Agent, body: &[u8], output: &LayoutOutput, what: &str) -
     } else {
         print(&format!("{what}: version {} is {}\n", made.version, made.phase))
     }?;
-    let (Some(wait), Some(wanted)) = (output.wait, &made.next_ring) else { return Ok(()) };
+    let Some(wait) = output.wait else { return Ok(()) };
+    let Some(wanted) = &made.next_ring else {
+        return until(agent, wait, |now| now.version >= made.version).await.map(drop);
+    };
     // Only switching lies between the two, so any later version has seen this change end.
     let has_ended = |now: &Layout| now.version > made.version + u64::from(now.phase != Phase::Stable);
-    let Status { layout, .. } = parsed(&until(agent, wait, has_ended).await?)?;
-    if layout.is_none_or(|now| now.ring != *wanted) {
+    let status: Status = parsed(&until(agent, wait, has_ended).await?)?;
+    if status.layout.as_ref().is_none_or(|now| now.ring != *wanted) {
         return Err(Failure::new("the change was abandoned, or another one has followed it: see `cluster layout`"));
+    }
+    for Slot { name, disk, .. } in &made.ring {
+        if wanted.iter().all(|slot| slot.disk != *disk) && !status.is_up(disk) {
+            note(&format!("the removed disk {} of {} is down, and has not deleted its data", plain(disk), plain(name)));
+        }
     }
     if output.json { Ok(()) } else { print("the change is complete\n") }
 }
 
-/// Returns the first status whose layout is as wanted. It rides out errors, because stores may restart meanwhile.
+/// Returns the first status whose layout is as wanted, and that shows no deletion. It rides out errors, because stores may restart meanwhile.
 async fn until(
     agent: &Agent,
     wait: humantime::Duration,
@@ -141,14 +149,14 @@ async fn until(
     let began = Instant::now();
     loop {
         let obstacle = match status(agent).await {
-            Ok(body) => match parsed::<Status>(&body)? {
-                Status { layout: Some(layout), .. } if is_wanted(&layout) => return Ok(body),
-                status => status.obstacle(),
+            Ok(body) => match parsed::<Status>(&body)?.obstacle(&is_wanted) {
+                Some(obstacle) => obstacle,
+                None => return Ok(body),
             },
             Err(failure) => failure.to_string(),
         };
         if began.elapsed() >= *wait {
-            return Err(Failure::new(format!("the layout is not stable after {wait}: {obstacle}")));
+            return Err(Failure::new(format!("the layout has not settled after {wait}: {obstacle}")));
         }
         sleep(POLL_INTERVAL).await;
     }

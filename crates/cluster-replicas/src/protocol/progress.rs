@@ -45,6 +45,8 @@ pub struct StoreStatus {
     pub has_copied: bool,
     /// Whether it is deleting the keys that it does not own.
     pub is_deleting: bool,
+    /// Whether its copy, its deletion or its layout file fails or hangs. Its health says why.
+    pub is_failing: bool,
 }
 
 /// What a cover of one ring must have done before a phase ends.
@@ -122,6 +124,7 @@ impl Status {
             version: notice.map_or(0, |notice| notice.version),
             has_copied: notice.zip(layout.as_ref()).is_some_and(|(notice, layout)| notice.copied == layout.version()),
             is_deleting: notice.is_some_and(|notice| notice.is_deleting),
+            is_failing: notice.is_some_and(|notice| notice.is_failing),
         };
         let stores = disks.into_iter().map(status).collect();
         let waiting_for = layout.as_ref().map(|layout| waiting_for(layout, notices)).unwrap_or_default();

@@ -154,8 +154,8 @@ async fn deliver(state: &State, Entry { to, fence, request }: Entry, overdue: &A
         if began.elapsed() >= PATIENCE {
             overdue.fetch_add(u64::from(!is_overdue), Ordering::Relaxed);
             is_overdue = true;
-            let text =
-                format!("this store cannot copy to {to} ({reason}): restore {to}, or run `cluster layout abandon`");
+            let abandon = format!("`cluster layout abandon --if-version {}`", fence.version);
+            let text = format!("this store cannot copy to {to} ({reason}): restore {to}, or run {abandon}");
             state.report(Work::Copy, Some(text));
         }
         sleep(pause).await;

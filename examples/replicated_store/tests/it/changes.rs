@@ -55,7 +55,6 @@ fn stores_grow_from_one_to_seven_replace_a_disk_and_shrink_to_five_under_writes_
         interrupted += usize::from(fleet.status()["layout"]["phase"] != "stable");
         fleet.start(&victims);
         fleet.run(&format!("layout {WAIT}"));
-        fleet.until_settled();
         assert_eq!(fleet.ring(), ring);
         cold.check_all(fleet.port("f"));
     }
@@ -92,7 +91,6 @@ fn no_request_fails_during_a_change_even_while_a_store_that_gains_nothing_is_dow
     let printed = fleet.run(&format!("layout apply --add d {WAIT}"));
     let share: u32 = printed.strip_prefix("about ").unwrap().split('%').next().unwrap().parse().unwrap();
     assert!(share.abs_diff(75) <= 3 && printed.ends_with("the change is complete\n"), "{printed}");
-    fleet.until_settled();
 
     fleet.kill(&["c"]);
     fleet.run(&format!("layout apply --add e {WAIT}"));
@@ -119,10 +117,16 @@ fn a_change_whose_newcomer_dies_names_it_and_can_be_abandoned() {
     );
     assert!(fleet.try_run("layout apply --add e").unwrap_err().contains("another change is copying"));
 
-    fleet.run("layout abandon");
+    assert!(fleet.try_run("layout abandon --if-version 1").unwrap_err().contains("another version is copying"));
+    fleet.run(&format!("layout abandon --if-version 2 {WAIT}"));
     assert_eq!(fleet.ring(), "abc");
     fleet.run(&format!("layout apply --replace c=e {WAIT}"));
     assert_eq!(fleet.ring(), "abe");
     fleet.kill(&["a", "c"]);
+    assert_eq!(fleet.entries("c").len(), 0, "the wait includes the deletion");
     cold.check_all(fleet.port("e"));
+
+    fleet.start(&["d"]);
+    let printed = fleet.run(&format!("layout apply --replace a=d {WAIT}"));
+    assert!(printed.contains("of a is down, and has not deleted its data"), "{printed}");
 }

@@ -30,7 +30,8 @@ fn a_wrong_command_says_what_is_wrong_and_changes_nothing() {
     fleet.until_settled();
     let before = fleet.status()["layout"].take();
     assert_refused(&fleet, "layout create c", "layout");
-    assert_refused(&fleet, "layout abandon", "stable");
+    assert_refused(&fleet, "layout abandon", "--if-version");
+    assert_refused(&fleet, "layout abandon --if-version 1", "stable");
     assert_refused(&fleet, "layout apply --remove b", "owners");
     assert_refused(&fleet, "layout apply --remove nobody", "nobody");
     assert_refused(&fleet, "layout apply --add agent", "agent");

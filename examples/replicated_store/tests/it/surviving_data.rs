@@ -62,7 +62,6 @@ fn adoption_keeps_the_owners_of_a_placement_and_deletes_nothing() {
     until(|| fleet.try_run("doctor"));
     repair(&fleet, &FIVE);
     fleet.run(&format!("layout apply --remove {} {WAIT}", stranger.unwrap()));
-    fleet.until_settled();
     check(&fleet, "stray");
 }
 

@@ -38,7 +38,7 @@ pub(super) enum Phase {
 #[derive(PartialEq, Eq, Deserialize)]
 pub(super) struct Slot {
     pub(super) name: String,
-    disk: String,
+    pub(super) disk: String,
     place: String,
     pub(super) zone: String,
     weight: u32,
@@ -55,6 +55,7 @@ struct Store {
     version: u64,
     has_copied: bool,
     is_deleting: bool,
+    is_failing: bool,
 }
 
 impl fmt::Display for Phase {
@@ -82,11 +83,26 @@ impl Status {
         text
     }
 
-    /// Why the layout is not stable.
-    pub(super) fn obstacle(&self) -> String {
-        let Some(Layout { version, phase, .. }) = &self.layout else { return NO_LAYOUT.to_owned() };
-        let reasons = self.waiting_for.iter().map(|what| format!("; {}", plain(what)));
-        format!("version {version} is still {phase}{}", String::from_iter(reasons))
+    /// Why a wait for such a layout, and for the deletions under it, must go on.
+    pub(super) fn obstacle(&self, is_wanted: impl Fn(&Layout) -> bool) -> Option<String> {
+        let Some(layout @ Layout { id, version, phase, .. }) = &self.layout else { return Some(NO_LAYOUT.to_owned()) };
+        if !is_wanted(layout) {
+            let reasons = self.waiting_for.iter().map(|what| format!("; {}", plain(what)));
+            return Some(format!("version {version} is still {phase}{}", String::from_iter(reasons)));
+        }
+        // A store that lags has yet to begin its deletion, and one that fails pauses between attempts.
+        let is_late = |store: &&Store| {
+            store.layout.as_ref() == Some(id) && (store.version < *version || store.is_deleting || store.is_failing)
+        };
+        let in_words = |store: &Store| format!("{} is {}", plain(&store.name), store.state(Some(layout)));
+        let late = Vec::from_iter(self.stores.iter().filter(is_late).map(in_words));
+        (*phase == Phase::Stable && !late.is_empty()).then(|| {
+            format!("version {version} is stable, but some stores may still have others' keys: {}", late.join("; "))
+        })
+    }
+
+    pub(super) fn is_up(&self, disk: &str) -> bool {
+        self.stores.iter().any(|store| store.disk == disk && store.is_up)
     }
 }
 
@@ -120,6 +136,7 @@ impl Store {
         match (layout, &self.layout) {
             _ if !self.is_up => "down".into(),
             (Some(layout), Some(id)) if *id != layout.id => format!("has the layout {}", plain(id)),
+            _ if self.is_failing => "stalled, see its health".into(),
             _ if self.is_deleting => "deleting".into(),
             (Some(layout), _) if self.version < layout.version => format!("at version {}", self.version),
             (Some(layout), _) if layout.phase == Phase::Copying && self.in_ring => {
@@ -156,7 +173,7 @@ mod tests {
     fn store(name: &str, disk: &str, changes: &Value) -> Value {
         let mut store = json!({
             "name": name, "disk": disk, "in_ring": true, "is_up": true, "layout": "1d", "version": 5,
-            "has_copied": false, "is_deleting": false,
+            "has_copied": false, "is_deleting": false, "is_failing": false,
         });
         store.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         store
@@ -190,5 +207,27 @@ x      x1    -     -      -       out      has the layout 2e
 waiting: c has not copied
 ";
         assert_eq!(Status::deserialize(status).unwrap().text(), expected);
+    }
+
+    #[test]
+    fn a_wait_names_the_running_stores_that_may_not_have_deleted() {
+        let obstacle = |changes: Value| {
+            let layout =
+                json!({ "id": "1d", "version": 5, "replicas": 1, "phase": "stable", "ring": [slot("a", "a1", 1)] });
+            let stores = [store("a", "a1", &json!({})), store("b", "b1", &changes)];
+            let status = Status::deserialize(json!({ "layout": layout, "stores": stores, "waiting_for": [] }));
+            status.unwrap().obstacle(|_| true)
+        };
+        for (changes, words) in [
+            (json!({ "is_deleting": true }), ": b is deleting"),
+            (json!({ "is_failing": true }), ": b is stalled"),
+            (json!({ "version": 4 }), ": b is at version 4"),
+        ] {
+            assert!(obstacle(changes).is_some_and(|text| text.contains(words)), "{words}");
+        }
+        let down = json!({ "is_up": false, "layout": null, "version": 0 });
+        for changes in [json!({}), down, json!({ "layout": "2e", "version": 1 })] {
+            assert_eq!(obstacle(changes), None);
+        }
     }
 }
