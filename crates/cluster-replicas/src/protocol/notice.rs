@@ -19,7 +19,7 @@ pub(crate) struct Notice {
     pub(crate) copied: u64,
     /// Whether a deletion runs, or is about to.
     pub(crate) is_deleting: bool,
-    /// Whether its copy, its deletion or its layout file fails.
+    /// Whether its copy, its deletion or its layout file fails or hangs.
     pub(crate) is_failing: bool,
 }
 

@@ -98,8 +98,14 @@ pub(crate) fn obstacles(layout: &Layout, notices: &Notices) -> Vec<String> {
             needed.extend(layout.last_ring().stores().iter().filter(|store| !ring.has(store.disk)));
         }
     }
+    // While switching, the acceptors are in the new ring, which has no duty.
+    let acceptors = layout.acceptors();
+    let absent = Vec::from_iter(acceptors.iter().copied().filter(|store| notices.of(layout, store).is_none()));
+    if layout.phase() != Phase::Stable && 2 * absent.len() >= acceptors.len() {
+        needed.extend(absent);
+    }
     let in_words = |store: &Slot| match (notices.of(layout, store), notices.0.get(&store.name)) {
-        (Some(_), _) => format!("{} fails, and its health says why", store.name),
+        (Some(_), _) => format!("{} is stalled, and its health says why", store.name),
         (None, Some(other)) if other.disk != store.disk => format!("{} has lost the disk {}", store.name, store.disk),
         (None, Some(_)) => format!("{} has another layout", store.name),
         (None, None) => format!("{} is down", store.name),

@@ -1,7 +1,7 @@
 //! Orders the application to scan its data, and sends each entry to the disks that gain its key.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster_manager::pool::in_words;
@@ -38,6 +38,7 @@ pub struct Copier {
     window: mpsc::Sender<Entry>,
     /// The sends that have begun and are not confirmed. One that fails or is dropped stays in this count.
     unconfirmed: Arc<AtomicU64>,
+    has_moved: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
@@ -60,6 +61,7 @@ impl Copier {
     /// # Cancel safety
     /// If the future is dropped, the scan does not count, and is ordered again.
     pub async fn send<R: TypedRequest + Sync>(&self, key: impl AsRef<[u8]>, request: &R) -> Result<(), CopyError> {
+        self.has_moved.store(true, Ordering::Relaxed);
         let hash = Placement::hash(key.as_ref());
         let targets = self.layout.copy_targets(self.source, hash);
         self.unconfirmed.fetch_add(targets.len() as u64, Ordering::Relaxed);
@@ -106,12 +108,20 @@ async fn copy_until_done(state: &State, layout: &Layout) {
 async fn copy(state: &State, layout: &Layout) -> Result<(), String> {
     let (window, entries) = mpsc::channel(IN_FLIGHT_MAX / 8);
     let unconfirmed = Arc::new(AtomicU64::new(0));
-    let copier = Copier { layout: layout.clone(), source: state.disk, window, unconfirmed: Arc::clone(&unconfirmed) };
+    let has_moved = Arc::default();
+    let copier = Copier {
+        layout: layout.clone(),
+        source: state.disk,
+        window,
+        unconfirmed: Arc::clone(&unconfirmed),
+        has_moved: Arc::clone(&has_moved),
+    };
     let sending = async {
         send_all(state, entries, &unconfirmed).await;
         Ok(())
     };
-    tokio::try_join!(biased; state.hand_off(Handoff::Copy(copier)), sending)?;
+    let scan = async { tokio::try_join!(biased; state.hand_off(Handoff::Copy(copier)), sending) };
+    state.watch(Work::Copy, &has_moved, scan).await?;
     match unconfirmed.load(Ordering::Relaxed) {
         0 => Ok(()),
         _ => Err("the handoff went on after a call of `Copier::send` had failed or was dropped".to_owned()),

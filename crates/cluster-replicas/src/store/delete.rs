@@ -1,6 +1,7 @@
 //! Orders the application to delete the keys that a stable layout gives to other stores.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_manager::Placement;
 use tokio::time::sleep;
@@ -17,6 +18,7 @@ use crate::protocol::keeper::Unowned;
 #[derive(Debug, Clone)]
 pub struct KeyFilter {
     keys: Unowned,
+    has_moved: Arc<AtomicBool>,
     _lock: Lock,
 }
 
@@ -24,6 +26,7 @@ impl KeyFilter {
     /// Whether to delete this key. Give the same bytes as to [`Replicas::write`](crate::Replicas::write).
     #[must_use]
     pub fn contains(&self, key: impl AsRef<[u8]>) -> bool {
+        self.has_moved.store(true, Ordering::Relaxed);
         self.keys.contains_hash(Placement::hash(key.as_ref()))
     }
 }
@@ -36,8 +39,9 @@ pub(super) async fn run(state: Arc<State>, lock: Lock) {
     };
     while let Some((keys, version)) = state.until(begin).await {
         state.announce();
-        let keys = KeyFilter { keys, _lock: Arc::clone(&lock) };
-        let outcome = state.hand_off(Handoff::Delete(keys)).await;
+        let has_moved = Arc::default();
+        let keys = KeyFilter { keys, has_moved: Arc::clone(&has_moved), _lock: Arc::clone(&lock) };
+        let outcome = state.watch(Work::Deletion, &has_moved, state.hand_off(Handoff::Delete(keys))).await;
         state.update(|keeper| keeper.handle_deletion_end(outcome.is_ok()));
         if let Err(reason) = outcome {
             let text =

@@ -2,6 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster_manager::layers::STORE_KEY;
@@ -10,6 +11,7 @@ use cluster_manager::types::sync::{Mutex, RwLock};
 use cluster_manager::{Cluster, Keys, ProblemKind, ProblemSlot, Severity};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::Handoff;
@@ -24,6 +26,9 @@ pub(super) const RETRY_MIN: Duration = Duration::from_millis(250);
 
 /// A scan reads all data, so one that keeps failing must not run all the time.
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// How long a scan may go without a key before it is reported. That leaves time for a snapshot or a large commit.
+const SCAN_PATIENCE: Duration = Duration::from_secs(30);
 
 pub(super) type Application = Box<dyn Fn(Handoff) -> BoxFuture<'static, Result<(), HandoffError>> + Send + Sync>;
 
@@ -116,6 +121,29 @@ impl State {
             biased;
             _ = self.until(|| (self.version() != version).then_some(())) => None,
             outcome = work => Some(outcome),
+        }
+    }
+
+    /// Runs a scan that sets `has_moved` at each key, and reports it while it hangs. Any other failure says more.
+    pub(super) async fn watch<T>(&self, work: Work, has_moved: &AtomicBool, scan: impl Future<Output = T>) -> T {
+        let mut scan = std::pin::pin!(scan);
+        let mut is_reported = false;
+        loop {
+            if let Ok(outcome) = timeout(SCAN_PATIENCE, &mut scan).await {
+                return outcome;
+            }
+            let hangs = !has_moved.swap(false, Ordering::Relaxed);
+            if hangs && !self.is_failing(work) {
+                let handoff = if let Work::Copy = work { "Copy" } else { "Delete" };
+                let text = format!(
+                    "this store's `Handoff::{handoff}` has neither ended nor come to another key for over \
+                     {SCAN_PATIENCE:?}: check its disk, or restart it"
+                );
+                self.report(work, Some(text));
+                is_reported = true;
+            } else if !hangs && std::mem::take(&mut is_reported) {
+                self.report(work, None);
+            }
         }
     }
 

@@ -125,6 +125,51 @@ async fn a_dead_newcomer_is_named_in_health_and_its_change_can_be_abandoned() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_store_of_both_rings_that_gains_keys_and_is_down_is_named_in_health() {
+    let mut fleet = Fleet::of(&["a", "b", "c", "d"]).await;
+    write_all(&fleet.at("a"), 1).await;
+    fleet.kill("d");
+    fleet.connected().await;
+    fleet.begin("a", Change::new().removing(id("a"))).await;
+    fleet.until_problem("b", STALLED, "d is down").await;
+    fleet.until_problem("b", STALLED, "abandon --if-version 2").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scan_that_hangs_is_named_in_health_until_it_goes_on_however_slowly() {
+    let mut fleet = Fleet::default();
+    let may_scan = Arc::new(Semaphore::new(0));
+    let gate = Arc::clone(&may_scan);
+    start_custom(&mut fleet, "a", move |_, handoff| {
+        let gate = Arc::clone(&gate);
+        async move {
+            gate.acquire().await?.forget();
+            for key in 0..7_u64 {
+                match &handoff {
+                    Handoff::Copy(copier) => copier.send(key.to_le_bytes(), &Put { key, version: 1 }).await?,
+                    Handoff::Delete(keys) => assert!(keys.contains(key.to_le_bytes())),
+                }
+                sleep(10 * S).await;
+            }
+            Ok(())
+        }
+    })
+    .await;
+    fleet.create(&["a"]).await;
+    fleet.start("b").await;
+    let operator = fleet.at("b");
+    fleet.begin("b", Change::new().replacing(id("a"), id("b"))).await;
+    fleet.until_problem("b", STALLED, "a is stalled").await;
+    for (handoff, version) in [("`Handoff::Copy` has neither", 2), ("`Handoff::Delete` has neither", 4)] {
+        fleet.until_problem("a", STALLED, handoff).await;
+        may_scan.add_permits(1);
+        until("the problem is gone", async || fleet.problems("a", STALLED).await.is_empty()).await;
+        let a = operator.status(S).await.unwrap().stores.remove(0);
+        assert!(a.version == version && (version == 2 || a.is_deleting), "the scan still runs: {a:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn of_two_operators_with_different_changes_one_wins_and_the_other_is_told() {
     let mut fleet = Fleet::of(&["a", "b", "c"]).await;
     fleet.start("d").await;

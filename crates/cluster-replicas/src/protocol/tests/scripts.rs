@@ -10,7 +10,7 @@ use crate::protocol::keeper::Keeper;
 use crate::protocol::layout::{Access, Layout, Phase};
 use crate::protocol::notice::Notices;
 use crate::protocol::planted::Bug;
-use crate::protocol::progress::due_successor;
+use crate::protocol::progress::{due_successor, obstacles};
 use crate::protocol::record::Record;
 
 fn check(script: fn() -> bool, bug: Bug) {
@@ -186,4 +186,12 @@ fn acceptors_find_an_outcome_that_died_with_its_proposer() {
         resumed.is_some_and(|proposal| decide(Round::new(proposal, ballot(2)), &mut keepers, &[1, 2]) == decided)
     };
     check(script, Bug::NeverResumesVote);
+}
+
+#[test]
+fn a_new_store_that_is_down_is_named_if_switching_needs_its_vote() {
+    let switching = first(&[0]).copying_to(ring(&[1])).unwrap().advanced().unwrap();
+    let notice = |number| (name(number), keeper(number, &switching).notice(false));
+    assert_eq!(obstacles(&switching, &Notices([notice(0)].into())), ["s1 is down"]);
+    assert_eq!(obstacles(&switching, &Notices([notice(0), notice(1)].into())), [""; 0]);
 }
