@@ -120,6 +120,14 @@ impl Replicas {
         };
         Err(ChangeError::Conflict(refusal.to_owned()))
     }
+
+    pub(crate) async fn await_stores(
+        &self,
+        names: impl Iterator<Item = &NodeId>,
+        timeout: Duration,
+    ) -> Result<(), ChangeError> {
+        Command::begin(&self.node, timeout)?.candidates(names).await.map(drop)
+    }
 }
 
 struct Command<'a> {
@@ -199,12 +207,14 @@ impl<'a> Command<'a> {
     fn candidate(&self, name: &NodeId) -> Result<Candidate, ChangeError> {
         let cluster = self.member.cluster.upgrade().ok_or(ChangeError::Stopped)?;
         let member = cluster.member(name.as_str()).filter(|member| member.state.is_live() && member.metadata_arrived);
-        let member = member.ok_or_else(|| {
-            ChangeError::Unavailable(format!("{name} is not a live member: check the name, and start the store"))
-        })?;
-        let notice = self.node.notices().0.get(name).copied().ok_or_else(|| {
-            ChangeError::Unavailable(format!("{name} is a member, but no store: it must call `Replicas::store`"))
-        })?;
+        let notices = self.node.notices();
+        let unknown = |what: &str| {
+            let stores = Vec::from_iter(notices.0.keys().map(NodeId::as_str)).join(", ");
+            ChangeError::Unavailable(format!("{name} is {what} (the stores that are up: {stores})"))
+        };
+        let member = member.ok_or_else(|| unknown("not a live member: check the name, and start the store"))?;
+        let notice =
+            notices.0.get(name).ok_or_else(|| unknown("a member, but no store: it must call `Replicas::store`"))?;
         if let Some((own, known)) = notice.id.zip(self.node.layout()).filter(|(own, known)| *own != known.id()) {
             let known = known.id();
             return Err(ChangeError::Conflict(format!(

@@ -15,7 +15,10 @@ use crate::{Change, ChangeError, FirstLayout, Layout, NewStore, Plan, Replicas, 
 /// Below the 10 s that an agent waits for a route that only reads.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A mistyped name fails only after this long. An agent waits for 75 s.
+/// A store that has just started is known after this long, and a mistyped name is refused.
+const NAME_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// An agent waits for 75 s.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) async fn answer(replicas: &Replicas, request: LayerRequest) -> Result<Value, LayerError> {
@@ -32,7 +35,11 @@ pub(crate) async fn answer(replicas: &Replicas, request: LayerRequest) -> Result
             let plan = plan(replicas, parameters).await?;
             return Ok(json!({ "version": plan.version, "moved": plan.moved, "ring": plan.ring.stores() }));
         }
-        (true, "create") => replicas.create(&first_layout(parameters)?, CHANGE_TIMEOUT).await,
+        (true, "create") => {
+            let first = first_layout(parameters)?;
+            replicas.await_stores(first.stores.iter().map(|store| &store.name), NAME_TIMEOUT).await.map_err(refusal)?;
+            replicas.create(&first, CHANGE_TIMEOUT).await
+        }
         (true, "apply") => replicas.apply(&plan(replicas, parameters).await?, CHANGE_TIMEOUT).await,
         (true, "abandon") => {
             let version = parameters.required("version")?;
@@ -63,7 +70,9 @@ fn describe(layout: &Layout) -> Value {
 
 async fn plan(replicas: &Replicas, mut parameters: Parameters) -> Result<Plan, LayerError> {
     let expected: Option<u64> = parameters.one("version")?;
-    let plan = replicas.plan(&change(parameters)?, READ_TIMEOUT).await.map_err(refusal)?;
+    let change = change(parameters)?;
+    replicas.await_stores(change.newcomers(), NAME_TIMEOUT).await.map_err(refusal)?;
+    let plan = replicas.plan(&change, READ_TIMEOUT).await.map_err(refusal)?;
     match expected {
         Some(version) if version != plan.version => Err(LayerError::Conflict(format!(
             "the layout has version {}, not {version}: look at it again with `cluster layout`",

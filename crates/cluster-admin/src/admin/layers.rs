@@ -255,6 +255,8 @@ async fn ask_in_turn(
     let timeout = if request.may_change { CHANGE_TIMEOUT } else { READ_TIMEOUT };
     let absent = if layer == REPLICAS && servers.is_empty() {
         "no live member runs a store: start a program that calls `Replicas::store`, and see `cluster members`".into()
+    } else if layer == REPLICAS {
+        format!("no store serves a group {group:?}: a cluster has one layout, whose group is \"layout\"")
     } else {
         format!("no member serves a group {group:?} with the layer {layer:?}: see `cluster shards`")
     };

@@ -226,10 +226,10 @@ fn candidate<'a>(candidates: &'a Candidates, name: &NodeId) -> Result<&'a Candid
 }
 
 fn position(stores: &[Slot], name: &NodeId) -> Result<usize, String> {
-    stores
-        .iter()
-        .position(|store| store.name == *name)
-        .ok_or_else(|| format!("{name} is not in the layout: `cluster layout` lists its stores"))
+    stores.iter().position(|store| store.name == *name).ok_or_else(|| {
+        let names = Vec::from_iter(stores.iter().map(|store| store.name.as_str())).join(", ");
+        format!("{name} is not in the layout: choose among {names}")
+    })
 }
 
 fn extended(mut stores: Vec<Slot>, new: &[NewStore], candidates: &Candidates) -> Result<Vec<Slot>, String> {

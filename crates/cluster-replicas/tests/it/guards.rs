@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use cluster_manager::layers::{LayerError, LayerRequest, Layers};
 use cluster_manager::{Channel, Encoding, ProblemKind, Request, TypedRequest};
 use cluster_replicas::{Change, ChangeError, FirstLayout, LAYOUT_FILE, Layout, Replicas, StoreError};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::time::timeout;
 
 use crate::db::{Put, S, get, put};
 use crate::fleet::{Fleet, TIMEOUT, failed_reads, id, until, write_all};
@@ -78,6 +80,19 @@ async fn a_client_that_prefers_a_member_without_the_layout_finds_it_elsewhere() 
     fleet.connected().await;
     let client = fleet.connect("gateway").await.preferring(&id("gateway"));
     put(&Replicas::of_client(&client), 1, 1).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_who_misspells_a_store_is_soon_told_which_there_are() {
+    let mut fleet = Fleet::default();
+    fleet.start("ann").await;
+    fleet.start("bob").await;
+    let layer = Layers::of(&fleet.nodes["ann"]).all().pop().unwrap();
+    let parameters = [("stores".into(), "ann,bbo".into()), ("replicas".into(), "3".into())].into();
+    let answer =
+        timeout(4 * S, layer.answer(LayerRequest { may_change: true, route: "create".into(), parameters })).await;
+    let is_helpful = |text: &str| text.starts_with("bbo is not") && text.contains("ann, bob");
+    assert!(matches!(&answer, Ok(Err(LayerError::Unavailable(text))) if is_helpful(text)), "{answer:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,7 +22,7 @@ fn a_wrong_command_says_what_is_wrong_and_changes_nothing() {
     let (status, body) = http(fleet.port("a"), "PUT", "/keys/ann", "1").unwrap();
     assert!(status == 503 && body.contains("cluster layout create"), "{status} {body}");
     assert_refused(&fleet, "layout apply --add c", "create");
-    assert_refused(&fleet, "layout create a nobody", "nobody");
+    assert_refused(&fleet, "layout create a nobody", "the stores that are up: a, b, c");
     assert_refused(&fleet, "layout create a b --weight a=0", "weight");
     assert_refused(&fleet, "layout create --from-members role=store", "no member has the metadata role=store");
 
@@ -33,7 +33,7 @@ fn a_wrong_command_says_what_is_wrong_and_changes_nothing() {
     assert_refused(&fleet, "layout abandon", "--if-version");
     assert_refused(&fleet, "layout abandon --if-version 1", "stable");
     assert_refused(&fleet, "layout apply --remove b", "owners");
-    assert_refused(&fleet, "layout apply --remove nobody", "nobody");
+    assert_refused(&fleet, "layout apply --remove nobody", "nobody is not in the layout: choose among a, b");
     assert_refused(&fleet, "layout apply --add agent", "agent");
     assert_refused(&fleet, "layout apply --weight a", "STORE=VALUE");
     assert_refused(&fleet, "layout apply --add c --if-version 99", "not 99");
