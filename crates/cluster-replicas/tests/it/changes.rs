@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use cluster_manager::ProblemKind;
 use cluster_replicas::{Change, ChangeError, Handoff, HandoffError, LAYOUT_FILE, Phase, Replicas};
@@ -96,6 +97,19 @@ async fn a_client_whose_stores_have_all_been_replaced_finds_the_new_ones() {
     failed_reads(&client, 1).await;
     until("the client has the new layout", async || client.layout().unwrap().version() == 4).await;
     assert_eq!(failed_reads(&client, 1).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_hangs_does_not_delay_a_fetch_from_one_that_is_ahead() {
+    let fleet = Fleet::of(&["a", "b", "c"]).await;
+    let client = Replicas::of_client(&fleet.connect("a").await);
+    write_all(&client, 1).await;
+    fleet.net.isolate("c");
+    // This failure begins a search, which waits for c for two seconds.
+    client.write("key", &Put { key: 0, version: 1 }, Duration::ZERO).await.unwrap_err();
+    sleep(S / 10).await;
+    fleet.begin("a", Change::new().with_weight(id("a"), 2)).await;
+    client.write(0_u64.to_le_bytes(), &Put { key: 0, version: 2 }, S).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

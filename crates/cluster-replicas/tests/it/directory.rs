@@ -67,3 +67,34 @@ async fn outlive_the_node(as_handoff: bool) {
 async fn no_store_starts_while_a_deletion_of_a_dropped_node_could_erase_its_keys() {
     tokio::join!(outlive_the_node(true), outlive_the_node(false));
 }
+
+/// The promise that was not saved is not needed later, so only a write for its own sake can end the problem.
+#[cfg(unix)]
+#[tokio::test]
+async fn a_layout_file_that_could_not_be_written_is_tried_again_until_health_is_clean() {
+    let (root, cluster) = (tempfile::tempdir().unwrap(), node().await);
+    let path = |name| root.path().join(name);
+    let mount = |disk| {
+        std::os::unix::fs::symlink(path(disk), path("next")).unwrap();
+        std::fs::rename(path("next"), path("data")).unwrap();
+    };
+    std::fs::create_dir(path("sound")).unwrap();
+    std::fs::create_dir_all(path("broken").join(cluster_replicas::LAYOUT_FILE)).unwrap();
+    mount("sound");
+    serve(&cluster, &path("data")).await.unwrap();
+    let until_failing = async |wanted: bool| {
+        let look = async || {
+            let problems = cluster.health().await.problems();
+            wait::ensure(problems.iter().any(|text| text.contains("repair the disk")) == wanted, problems.join("; "))
+        };
+        wait::until(TIMEOUT, TIMEOUT / 1_000, look).await;
+    };
+    mount("broken");
+    let (replicas, first) = (Replicas::new(&cluster), FirstLayout::new([id("a")], 1));
+    tokio::select! {
+        created = replicas.create(&first, TIMEOUT) => panic!("{created:?}"),
+        () = until_failing(true) => {}
+    }
+    mount("sound");
+    until_failing(false).await;
+}

@@ -157,3 +157,18 @@ async fn a_store_whose_directory_is_emptied_under_it_enforces_no_later_version_a
     fleet.start("c").await;
     fleet.until_problem("a", ProblemKind::STORE_EMPTY, "--replace c").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_creation_that_meets_the_vote_for_an_unfinished_one_says_how_to_end_that() {
+    let mut file: serde_json::Value =
+        serde_json::from_str(include_str!("../../../../dev/stored/0.10.0/layout.json")).unwrap();
+    (file["layout"], file["copied"]) = (json!(null), json!(0));
+    let vote = &mut file["vote"]["layout"];
+    (vote["version"], vote["phase"], vote["next_ring"]) = (json!(1), json!("stable"), json!(null));
+    let mut fleet = Fleet::default();
+    let (s1, directory) = (fleet.join("s1", |builder| builder), Path::new("data"));
+    s1.storage().replace(&directory.join(LAYOUT_FILE), file.to_string().into()).await.unwrap();
+    fleet.db("s1").serve(&s1, directory).await.unwrap();
+    let error = fleet.at("s1").create(&FirstLayout::new([id("s1")], 3), TIMEOUT).await.unwrap_err().to_string();
+    assert!(error.contains("s0, s1, s2 is unfinished") && error.contains("remove their layout files"), "{error}");
+}
