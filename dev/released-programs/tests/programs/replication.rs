@@ -113,8 +113,12 @@ async fn main() -> Result<(), Failure> {
     a.wait_for(3).await;
     stores[0].hand_off(&a).await;
     // A write returns at its quorum, and may reach the third replica later.
-    tokio::time::sleep(S).await;
-    assert_eq!(stores[2].data.lock().unwrap().len(), 2);
+    let repaired = async {
+        while stores[2].data.lock().unwrap().len() < 2 {
+            tokio::time::sleep(S / 100).await;
+        }
+    };
+    tokio::time::timeout(S, repaired).await?;
     Ok(())
 }
 
