@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use cluster_manager::Placement;
 use proptest::prelude::*;
 
 use super::{first, name, ring, slot};
@@ -63,12 +62,20 @@ fn a_replacement_inherits_exactly_its_predecessors_keys_also_if_it_is_replaced_o
     }
 }
 
+/// The id and the owners were printed by the source of 0.9.0's `Placement`, for the keys 0 to 47.
 #[test]
-fn a_first_layout_has_the_owners_of_the_placement_that_it_adopts() {
-    let seats = [("s0", 0, "x", 1), ("old", 1, "y", 3), ("s2", 2, "x", 2), ("s3", 3, "", 1)];
-    let seat =
-        |(place, number, zone, weight): (&str, _, &str, _)| (place.to_owned(), (name(number), zone.to_owned(), weight));
-    let placement: Placement = seats.into_iter().map(seat).collect();
+fn a_first_layout_has_the_owners_that_0_9_0_gave_its_stores() {
+    let seats = [
+        ("s0", 0, "x", 1),
+        ("old", 1, "y", 3),
+        ("s2", 2, "x", 2),
+        ("s3", 3, "", 1),
+        ("s4", 4, "y", 1),
+        ("s5", 5, "z", 1),
+    ];
+    let id = "e9c5b9a15c843843".parse().unwrap();
+    let recorded = "103 213 152 234 510 150 132 045 045 213 425 105 125 152 105 213 503 430 531 513 132 251 132 325 \
+                    051 213 051 423 015 213 513 453 150 342 321 512 125 213 253 425 150 432 123 245 015 123 015 312";
     let mut candidates = candidates();
     for (place, number, zone, _) in seats {
         let metadata = candidates.get_mut(&name(number)).unwrap();
@@ -76,12 +83,10 @@ fn a_first_layout_has_the_owners_of_the_placement_that_it_adopts() {
         metadata.zone = Some(zone.to_owned());
     }
     let weighted = seats.map(|(_, number, _, weight)| NewStore::new(name(number)).with_weight(weight));
-    let layout =
-        FirstLayout::new(weighted, 3).expecting(placement.id()).resolve(LayoutId::new(1), &candidates).unwrap();
-    for key in (0..200_u32).map(u32::to_le_bytes) {
-        assert_eq!(Vec::from_iter(layout.owners(key).iter().map(|owner| &owner.name)), placement.owners(key, 3));
-    }
-    let unweighted = FirstLayout::new((0..4).map(name), 3).expecting(placement.id());
+    let layout = FirstLayout::new(weighted, 3).expecting(id).resolve(LayoutId::new(1), &candidates).unwrap();
+    let owners = Vec::from_iter(owners_of_200_keys(&layout)[..48].iter().map(|names| names.replace(['s', ' '], "")));
+    assert_eq!(owners.join(" "), recorded);
+    let unweighted = FirstLayout::new((0..6).map(name), 3).expecting(id);
     assert!(unweighted.resolve(LayoutId::new(1), &candidates).unwrap_err().contains("check their names"));
 }
 
