@@ -23,7 +23,7 @@ const EXAMPLES: [(&str, &[&str]); 8] = [
     ("members", &["--json", "--admin 127.0.0.1:7947"]),
     ("leave", &["--restart-within 30s"]),
     ("drain", &["--wait 1m"]),
-    ("layout", &["create a b c", "apply --add d --remove c --wait 1h", "apply --replace b", "abandon"]),
+    ("layout", &["create a b c", "apply --add d --remove c --wait 1h", "apply --replace b", "abandon --if-version 2"]),
 ];
 
 pub(super) fn with_examples(whole: Command) -> Command {
