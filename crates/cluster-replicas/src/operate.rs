@@ -121,12 +121,24 @@ impl Replicas {
         Err(ChangeError::Conflict(refusal.to_owned()))
     }
 
-    pub(crate) async fn await_stores(
+    /// Fails if no member has one of these names after `timeout`. A member that is slow to become a store passes.
+    pub(crate) async fn check_names(
         &self,
         names: impl Iterator<Item = &NodeId>,
         timeout: Duration,
     ) -> Result<(), ChangeError> {
-        Command::begin(&self.node, timeout)?.candidates(names).await.map(drop)
+        let command = Command::begin(&self.node, timeout)?;
+        let cluster = &command.member.cluster;
+        let is_unknown = |name: &&NodeId| cluster.upgrade().is_some_and(|it| it.member(name.as_str()).is_none());
+        let mut unknown: Vec<&NodeId> = names.collect();
+        loop {
+            unknown.retain(is_unknown);
+            match unknown.first() {
+                Some(_) if Instant::now() < command.deadline => sleep(LOOK_INTERVAL).await,
+                Some(name) if self.node.has_caught_up() => return command.candidate(name).map(drop),
+                _ => return Ok(()),
+            }
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{Change, ChangeError, FirstLayout, Layout, NewStore, Plan, Replicas, 
 /// Below the 10 s that an agent waits for a route that only reads.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A store that has just started is known after this long, and a mistyped name is refused.
+/// A node that has just started is a known member after this long, and a mistyped name is refused.
 const NAME_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An agent waits for 75 s.
@@ -37,7 +37,7 @@ pub(crate) async fn answer(replicas: &Replicas, request: LayerRequest) -> Result
         }
         (true, "create") => {
             let first = first_layout(parameters)?;
-            replicas.await_stores(first.stores.iter().map(|store| &store.name), NAME_TIMEOUT).await.map_err(refusal)?;
+            replicas.check_names(first.stores.iter().map(|store| &store.name), NAME_TIMEOUT).await.map_err(refusal)?;
             replicas.create(&first, CHANGE_TIMEOUT).await
         }
         (true, "apply") => replicas.apply(&plan(replicas, parameters).await?, CHANGE_TIMEOUT).await,
@@ -71,7 +71,7 @@ fn describe(layout: &Layout) -> Value {
 async fn plan(replicas: &Replicas, mut parameters: Parameters) -> Result<Plan, LayerError> {
     let expected: Option<u64> = parameters.one("version")?;
     let change = change(parameters)?;
-    replicas.await_stores(change.newcomers(), NAME_TIMEOUT).await.map_err(refusal)?;
+    replicas.check_names(change.newcomers(), NAME_TIMEOUT).await.map_err(refusal)?;
     let plan = replicas.plan(&change, READ_TIMEOUT).await.map_err(refusal)?;
     match expected {
         Some(version) if version != plan.version => Err(LayerError::Conflict(format!(

@@ -22,7 +22,10 @@ fn a_wrong_command_says_what_is_wrong_and_changes_nothing() {
     let (status, body) = http(fleet.port("a"), "PUT", "/keys/ann", "1").unwrap();
     assert!(status == 503 && body.contains("cluster layout create"), "{status} {body}");
     assert_refused(&fleet, "layout apply --add c", "create");
-    assert_refused(&fleet, "layout create a nobody", "the stores that are up: a, b, c");
+    until(|| {
+        let printed = fleet.try_run("layout create a nobody").expect_err("no store has that name");
+        if printed.contains("the stores that are up: a, b, c") { Ok(()) } else { Err(printed) }
+    });
     assert_refused(&fleet, "layout create a b --weight a=0", "weight");
     assert_refused(&fleet, "layout create --from-members role=store", "no member has the metadata role=store");
 
