@@ -108,7 +108,7 @@ async fn copy_until_done(state: &State, layout: &Layout) {
 async fn copy(state: &State, layout: &Layout) -> Result<(), String> {
     let (window, entries) = mpsc::channel(IN_FLIGHT_MAX / 8);
     let unconfirmed = Arc::new(AtomicU64::new(0));
-    let has_moved = Arc::default();
+    let has_moved = Arc::<AtomicBool>::default();
     let copier = Copier {
         layout: layout.clone(),
         source: state.disk,
@@ -117,7 +117,7 @@ async fn copy(state: &State, layout: &Layout) -> Result<(), String> {
         has_moved: Arc::clone(&has_moved),
     };
     let sending = async {
-        send_all(state, entries, &unconfirmed).await;
+        send_all(state, entries, &unconfirmed, &has_moved).await;
         Ok(())
     };
     let scan = async { tokio::try_join!(biased; state.hand_off(Handoff::Copy(copier)), sending) };
@@ -128,7 +128,7 @@ async fn copy(state: &State, layout: &Layout) -> Result<(), String> {
     }
 }
 
-async fn send_all(state: &State, mut entries: mpsc::Receiver<Entry>, unconfirmed: &AtomicU64) {
+async fn send_all(state: &State, mut entries: mpsc::Receiver<Entry>, unconfirmed: &AtomicU64, has_moved: &AtomicBool) {
     let overdue = AtomicU64::new(0);
     let mut in_flight = FuturesUnordered::new();
     let mut bytes = 0;
@@ -138,6 +138,7 @@ async fn send_all(state: &State, mut entries: mpsc::Receiver<Entry>, unconfirmed
             biased;
             Some(len) = in_flight.next() => {
                 bytes -= len;
+                has_moved.store(true, Ordering::Relaxed);
                 unconfirmed.fetch_sub(1, Ordering::Relaxed);
                 state.node.counts.copied.fetch_add(1, Ordering::Relaxed);
             }
