@@ -78,6 +78,6 @@ fn bad_arguments_are_named() {
     assert!(error(&["pki", "revoke", "dir"]).contains("<--name <NAME>|--client <NAME>>"));
     assert!(error(&["layout", "apply"]).contains("--add <STORE>|--remove <STORE>"));
     assert!(error(&["layout", "create", "a", "--from-members", "role=store"]).contains("cannot be used with"));
-    assert!(error(&["layout", "--admin", "./a", "abandon"]).contains("abandon"));
+    assert!(error(&["layout", "--admin", "./a", "abandon", "--if-version", "2"]).contains("abandon"));
     assert!(error(&["demo", "--nodes", "2"]).contains("2 is not in 3..=64"));
 }

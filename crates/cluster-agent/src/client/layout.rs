@@ -133,8 +133,12 @@ async fn finish(agent: &Agent, body: &[u8], output: &LayoutOutput, what: &str) -
         return Err(Failure::new("the change was abandoned, or another one has followed it: see `cluster layout`"));
     }
     for Slot { name, disk, .. } in &made.ring {
-        if wanted.iter().all(|slot| slot.disk != *disk) && !status.is_up(disk) {
-            note(&format!("the removed disk {} of {} is down, and has not deleted its data", plain(disk), plain(name)));
+        if wanted.iter().all(|slot| slot.disk != *disk) && !status.can_delete(disk) {
+            note(&format!(
+                "the removed disk {} of {} is down or broken, and has not deleted its data",
+                plain(disk),
+                plain(name)
+            ));
         }
     }
     if output.json { Ok(()) } else { print("the change is complete\n") }

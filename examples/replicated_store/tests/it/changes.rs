@@ -128,5 +128,5 @@ fn a_change_whose_newcomer_dies_names_it_and_can_be_abandoned() {
 
     fleet.start(&["d"]);
     let printed = fleet.run(&format!("layout apply --replace a=d {WAIT}"));
-    assert!(printed.contains("of a is down, and has not deleted its data"), "{printed}");
+    assert!(printed.contains("of a is down or broken, and has not deleted its data"), "{printed}");
 }

@@ -92,7 +92,8 @@ impl Status {
         }
         // A store that lags has yet to begin its deletion, and one that fails pauses between attempts.
         let is_late = |store: &&Store| {
-            store.layout.as_ref() == Some(id) && (store.version < *version || store.is_deleting || store.is_failing)
+            let may_have_keys = store.version < *version || store.is_deleting || store.is_failing;
+            store.layout.as_ref() == Some(id) && may_have_keys && !store.is_broken(*version)
         };
         let in_words = |store: &Store| format!("{} is {}", plain(&store.name), store.state(Some(layout)));
         let late = Vec::from_iter(self.stores.iter().filter(is_late).map(in_words));
@@ -101,12 +102,19 @@ impl Status {
         })
     }
 
-    pub(super) fn is_up(&self, disk: &str) -> bool {
-        self.stores.iter().any(|store| store.disk == disk && store.is_up)
+    /// Whether a wait has seen this disk's deletion end, if it had one.
+    pub(super) fn can_delete(&self, disk: &str) -> bool {
+        let version = self.layout.as_ref().map_or(0, |layout| layout.version);
+        self.stores.iter().any(|store| store.disk == disk && store.is_up && !store.is_broken(version))
     }
 }
 
 impl Store {
+    /// Whether it cannot store this version of the layout, and so will delete nothing under it.
+    const fn is_broken(&self, version: u64) -> bool {
+        self.is_failing && !self.is_deleting && self.version < version
+    }
+
     fn cells(&self, layout: Option<&Layout>) -> [String; 7] {
         let next_ring = layout.and_then(|layout| layout.next_ring.as_ref());
         let old = layout.and_then(|layout| layout.ring.iter().find(|slot| slot.disk == self.disk));
@@ -226,7 +234,8 @@ waiting: c has not copied
             assert!(obstacle(changes).is_some_and(|text| text.contains(words)), "{words}");
         }
         let down = json!({ "is_up": false, "layout": null, "version": 0 });
-        for changes in [json!({}), down, json!({ "layout": "2e", "version": 1 })] {
+        let broken = json!({ "is_failing": true, "version": 4 });
+        for changes in [json!({}), down, broken, json!({ "layout": "2e", "version": 1 })] {
             assert_eq!(obstacle(changes), None);
         }
     }
