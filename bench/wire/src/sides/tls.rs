@@ -100,8 +100,9 @@ pub(super) async fn serve(port: u16, dir: &Path) -> Result<JoinSet<Result<()>>> 
     Ok(JoinSet::from_iter([async move {
         let mut connections = JoinSet::new();
         loop {
-            let stream = acceptor.accept(listener.accept().await?.0).await?;
-            connections.spawn(Connection::new(stream.into())?.serve());
+            // Behind a slow interface, handshakes in a row would overflow the listener's backlog.
+            let handshake = acceptor.accept(listener.accept().await?.0);
+            connections.spawn(async { Connection::new(handshake.await?.into())?.serve().await });
         }
     }]))
 }
