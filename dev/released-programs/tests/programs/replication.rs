@@ -119,6 +119,7 @@ async fn main() -> Result<(), Failure> {
         }
     };
     tokio::time::timeout(S, repaired).await?;
+    assert_eq!(stores[2].data.lock().unwrap().len(), 2);
     Ok(())
 }
 
