@@ -53,8 +53,17 @@ fn short_path() -> LinkModel {
     LinkModel::lan().with_latency(Latency::Constant(MS))
 }
 
+/// With a round trip of 20 ms.
+fn long_path() -> LinkModel {
+    LinkModel::lan().with_latency(Latency::Constant(10 * MS))
+}
+
 async fn pair(net: &TestNet) -> [Cluster; 2] {
-    net.net().set_model(short_path());
+    pair_over(net, short_path()).await
+}
+
+async fn pair_over(net: &TestNet, path: LinkModel) -> [Cluster; 2] {
+    net.net().set_model(path);
     let nodes = ["a", "b"].map(|name| net.start(name, |node| node.router(router()).seeds(["a"])).unwrap());
     assert!(nodes[0].wait_for(2).await);
     assert!(nodes[1].wait_for(2).await);
@@ -202,8 +211,7 @@ async fn traffic_survives_a_nat_that_rebinds_and_forgets_the_carrier() {
 #[tokio::test(start_paused = true)]
 async fn a_long_path_gets_no_carrier_and_a_lossy_one_loses_it() {
     let net = TestNet::new();
-    let [a, b] = pair(&net).await;
-    net.net().set_model(LinkModel::lan().with_latency(Latency::Constant(10 * MS)));
+    let [a, b] = pair_over(&net, long_path()).await;
     echoes(&a, b.node(), [MIB; 4].into_iter()).await;
     assert_eq!(net.net().stats().carried_bytes, 0);
 
