@@ -190,6 +190,17 @@ fn a_pause_does_not_count_against_a_system() {
 }
 
 #[test]
+fn a_pause_before_a_process_has_started_its_node_is_no_gap() {
+    let late = Simulation::new(2).system(|node| async move {
+        tokio::time::sleep(S).await;
+        let _cluster = node.start(node.builder()).await?;
+        std::future::pending::<Result<(), Error>>().await
+    });
+    let restarted = late.at(5 * S, Act::Crash(1)).at(6 * S, Act::Start { node: 1, seeds: vec![0] });
+    restarted.pause(6 * S + S / 2..10 * S, 1).then_quiet(15 * S).run();
+}
+
+#[test]
 fn faults_between_the_signal_and_the_shutdown_are_no_findings() {
     // Node 1 is the only path between the others, and then the only other voter.
     let stops_late = slow(25 * S).at(5 * S, Act::Leave(1));

@@ -224,10 +224,12 @@ impl StackWorld {
         self.note_stop(i);
     }
 
-    /// Records that the node's loop does not turn from now on.
+    /// Records that the node's loop does not turn from now on. A process has no loop until it has started its node.
     fn note_stop(&mut self, i: usize) {
-        let now = self.origin_elapsed();
-        self.hosts[i].stops.stop(now);
+        if self.started(i).is_some() {
+            let now = self.origin_elapsed();
+            self.hosts[i].stops.stop(now);
+        }
     }
 
     /// Stops a node's membership loop and user tasks, while its transport continues to acknowledge what arrives.
