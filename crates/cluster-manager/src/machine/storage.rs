@@ -108,13 +108,12 @@ pub trait Storage: Send + Sync + fmt::Debug {
     }
 
     /// Creates a file if it is missing, and locks it until the result is dropped or the process ends. A store of
-    /// `cluster-replicas` keeps others out of its directory with this. By default nothing is locked, which suits only a
-    /// disk that one node has to itself, such as a simulated one.
+    /// `cluster-replicas` keeps others out of its directory with this. By default it fails, and so no store starts.
     ///
     /// # Errors
     /// The error of the system; [`io::ErrorKind::WouldBlock`] if the file is locked already, even by this process.
     async fn lock(&self, _path: &Path) -> io::Result<Box<dyn fmt::Debug + Send + Sync>> {
-        Ok(Box::new(()))
+        Err(io::Error::new(io::ErrorKind::Unsupported, "this `Storage` cannot lock a file: implement `Storage::lock`"))
     }
 }
 

@@ -49,6 +49,9 @@ impl LayoutFile {
                     let reason = "its directory does not exist. Create it, or mount its disk".to_owned();
                     return Err(StoreError::Unusable { path, reason });
                 }
+                io::ErrorKind::Unsupported => {
+                    return Err(StoreError::Unusable { path: lock_path, reason: source.to_string() });
+                }
                 _ => return Err(StoreError::Io { path: lock_path, source }),
             }
         }
@@ -106,4 +109,33 @@ impl LayoutFile {
 pub(super) struct Unsaved {
     pub(super) reason: String,
     pub(super) is_gone: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug)]
+    struct WithoutLocks;
+
+    #[async_trait::async_trait]
+    impl Storage for WithoutLocks {
+        fn read(&self, _path: &Path) -> io::Result<Vec<u8>> {
+            Err(io::ErrorKind::NotFound.into())
+        }
+
+        async fn replace(&self, _path: &Path, _bytes: Vec<u8>) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn set_aside(&self, path: &Path) -> io::Result<PathBuf> {
+            Ok(path.to_owned())
+        }
+    }
+
+    #[tokio::test]
+    async fn no_store_starts_on_a_storage_that_cannot_lock() {
+        let error = LayoutFile::lock(Arc::new(WithoutLocks), Path::new("data")).await.unwrap_err().to_string();
+        assert!(error.contains("layout.lock") && error.contains("implement `Storage::lock`"), "{error}");
+    }
 }

@@ -146,6 +146,11 @@ impl Storage for SimDisk {
         Ok(())
     }
 
+    /// A simulated machine runs one process at a time, and all its tasks end with it.
+    async fn lock(&self, _path: &Path) -> io::Result<Box<dyn std::fmt::Debug + Send + Sync>> {
+        Ok(Box::new(()))
+    }
+
     fn set_aside(&self, path: &Path) -> io::Result<PathBuf> {
         let to = path.with_extension("damaged");
         let mut files = self.0.files.lock();
