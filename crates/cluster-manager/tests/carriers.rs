@@ -226,6 +226,20 @@ async fn a_long_path_gets_no_carrier_and_a_lossy_one_loses_it() {
     assert!(began.elapsed() < 2 * S, "{:?}", began.elapsed());
 }
 
+#[tokio::test(start_paused = true)]
+async fn links_that_begin_behind_a_queue_get_a_carrier_on_a_short_path() {
+    for (from, to) in [(0, 1), (1, 0)] {
+        let net = TestNet::new();
+        let nodes = pair(&net).await;
+        let (from, to) = (&nodes[from], &nodes[to]);
+        net.net().set_model(long_path());
+        echo_on(from.open_bulk(to.node(), ECHO, 20 * S).await.unwrap(), 6 * MIB).await;
+        assert!(net.net().stats().carried_bytes > 6 * MIB as u64, "{:?}", net.net().stats());
+        echoes(from, to.node(), [MIB; 4].into_iter()).await;
+        assert!(has_carrier(from, to));
+    }
+}
+
 #[test]
 fn a_run_with_carriers_repeats() {
     let simulation = Simulation::new(2).over(short_path()).seeds([1, 2]).system(|node| async move {

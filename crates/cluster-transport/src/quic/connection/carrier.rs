@@ -14,6 +14,7 @@ mod inbox;
 mod receiving;
 mod record;
 mod registry;
+mod round_trips;
 mod secrets;
 mod sending;
 mod socket;
@@ -42,6 +43,7 @@ pub(super) use inbox::{InboxGuard, Next};
 use receiving::{Reading, Receiver};
 pub use record::check_record;
 pub(in crate::quic) use registry::Carriers;
+pub(super) use round_trips::RoundTripGuard;
 use secrets::Secrets;
 use sending::Sender;
 pub(super) use sending::{Route, Write};
@@ -278,7 +280,7 @@ impl Carrier {
     fn want(self: &Arc<Self>, control: &mut Control) {
         let now = self.all.tasks.now();
         let is_due = matches!(control.phase, Phase::Paused { until } if until <= now);
-        if !is_due || self.connection.stats().path.min_rtt > ROUND_TRIP_MAX {
+        if !is_due || self.all.round_trips.least(&self.connection) > ROUND_TRIP_MAX {
             return;
         }
         let Some(room) = self.all.take_room() else { return };
