@@ -108,14 +108,7 @@ impl Bench<'_> {
 
     /// The blocks of each contender.
     fn measure(&mut self, load: Load) -> Result<Vec<Vec<Block>>> {
-        let count = self.contenders.len();
-        let mut blocks = Vec::from_iter((0..count).map(|_| Vec::new()));
-        for round in 0..ROUNDS {
-            for place in (0..count).map(|turn| if round % 2 == 0 { turn } else { count - 1 - turn }) {
-                blocks[place].push(self.contenders[place].ends.measure(load)?);
-            }
-        }
-        Ok(blocks)
+        in_turns(&mut self.contenders, |ends| ends.measure(load))
     }
 
     fn unlimited(&mut self) -> Result<()> {
@@ -179,14 +172,13 @@ impl Bench<'_> {
         if !name.contains(self.rows) {
             return Ok(());
         }
-        let mut rates = Vec::new();
-        for contender in &mut self.contenders {
+        let blocks = in_turns(&mut self.contenders, |ends| {
             self.rival.begin(Load::Transfer { sender: Role::Caller, chunks: 2 * chunks })?;
-            let block = contender.ends.measure(Load::Transfer { sender: Role::Caller, chunks: chunks / 2 })?;
+            let block = ends.measure(Load::Transfer { sender: Role::Caller, chunks: chunks / 2 })?;
             self.rival.finish()?;
-            rates.push(megabytes_per_s(&block));
-        }
-        print_row(name, &rates);
+            Ok(block)
+        })?;
+        print_row(name, &medians(&blocks, megabytes_per_s));
         Ok(())
     }
 
@@ -203,6 +195,21 @@ impl Bench<'_> {
         print_row("its transfer, MB/s", &medians(&blocks, megabytes_per_s));
         Ok(())
     }
+}
+
+/// Measures each contender several times, in alternating order, and returns the blocks of each.
+fn in_turns(
+    contenders: &mut [Contender],
+    mut measure: impl FnMut(&mut Ends) -> Result<Block>,
+) -> Result<Vec<Vec<Block>>> {
+    let count = contenders.len();
+    let mut blocks: Vec<Vec<Block>> = (0..count).map(|_| Vec::new()).collect();
+    for round in 0..ROUNDS {
+        for place in (0..count).map(|turn| if round % 2 == 0 { turn } else { count - 1 - turn }) {
+            blocks[place].push(measure(&mut contenders[place].ends)?);
+        }
+    }
+    Ok(blocks)
 }
 
 fn cpu_us(block: &Block, unit: usize) -> f64 {
