@@ -12,7 +12,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use cluster_types::{Blame, Blamed};
 
 use super::trace_context::{TraceParent, TraceParentError};
@@ -147,25 +147,26 @@ impl Headers {
         if len > HEADERS_LEN_MAX {
             return Err(HeaderError::TooLong { name: name.to_owned(), len });
         }
-        let mut bytes = BytesMut::with_capacity(len);
+        let mut bytes = Vec::with_capacity(len);
         bytes.extend_from_slice(self.parts().0);
         Ok(Self::extended(bytes, self.unencoded().chain([(name, value)])))
     }
 
     /// The headers in `bytes`, followed by `more`.
-    fn extended<'a>(mut bytes: BytesMut, mut more: impl Iterator<Item = (&'a str, &'a [u8])>) -> Self {
+    fn extended<'a>(mut bytes: Vec<u8>, mut more: impl Iterator<Item = (&'a str, &'a [u8])>) -> Self {
         while let Some((name, value)) = more.next() {
             let (Ok(name_len), Ok(value_len)) = (u8::try_from(name.len()), u16::try_from(value.len())) else {
                 let owned = |(name, value): (&str, &[u8])| (name.to_owned(), value.to_owned());
                 let all = decode(&bytes).map(owned).chain([(name, value)].into_iter().chain(more).map(owned));
                 return Self(Some(Arc::new(Stored::Unencodable(all.collect()))));
             };
-            bytes.put_u8(name_len);
+            bytes.reserve(LENGTHS + name.len() + value.len());
+            bytes.push(name_len);
             bytes.extend_from_slice(name.as_bytes());
-            bytes.put_u16_le(value_len);
+            bytes.extend_from_slice(&value_len.to_le_bytes());
             bytes.extend_from_slice(value);
         }
-        Self::of(bytes.freeze())
+        Self::of(bytes.into())
     }
 
     /// Whether they may be sent. It judges only lengths, so a name that was collected or received passes as it is.
@@ -183,7 +184,12 @@ impl Headers {
     /// The first value of a header.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&[u8]> {
-        self.iter().find(|(there, _)| *there == name).map(|(_, value)| value)
+        let found = match self.0.as_deref()? {
+            // Each request is searched several times, so its names are not checked for UTF-8 again.
+            Stored::Encoded(bytes) => fields(bytes).find(|(there, _)| *there == name.as_bytes())?.1,
+            Stored::Unencodable(all) => &all.iter().find(|(there, _)| there == name)?.1,
+        };
+        Some(found)
     }
 
     /// The first value of a header, if it is text.
@@ -243,14 +249,22 @@ impl Headers {
     pub fn from_bytes(bytes: Bytes) -> Option<Self> {
         let mut rest = &bytes[..];
         while !rest.is_empty() {
-            (_, _, rest) = first(rest)?;
+            let (name, _, after) = first(rest)?;
+            if !name.is_ascii() {
+                std::str::from_utf8(name).ok()?;
+            }
+            rest = after;
         }
         Some(Self::of(bytes))
     }
 }
 
 /// The headers in bytes that are well formed.
-fn decode(mut bytes: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {
+fn decode(bytes: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {
+    fields(bytes).map_while(|(name, value)| Some((std::str::from_utf8(name).ok()?, value)))
+}
+
+fn fields(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
         let (name, value, after) = first(bytes)?;
         bytes = after;
@@ -259,19 +273,19 @@ fn decode(mut bytes: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {
 }
 
 /// The name and value of the first header, and the bytes after it.
-fn first(bytes: &[u8]) -> Option<(&str, &[u8], &[u8])> {
+fn first(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (name_len, rest) = bytes.split_first()?;
     let (name, rest) = rest.split_at_checked(usize::from(*name_len))?;
     let (value_len, rest) = rest.split_first_chunk()?;
     let (value, rest) = rest.split_at_checked(usize::from(u16::from_le_bytes(*value_len)))?;
-    Some((std::str::from_utf8(name).ok()?, value, rest))
+    Some((name, value, rest))
 }
 
 /// Takes any name, unlike [`Headers::append`]. A call is rejected as not sent if its headers have over 8 KiB, or one of
 /// their names over 255 bytes.
 impl<'a> FromIterator<(&'a str, &'a [u8])> for Headers {
     fn from_iter<I: IntoIterator<Item = (&'a str, &'a [u8])>>(headers: I) -> Self {
-        Self::extended(BytesMut::new(), headers.into_iter())
+        Self::extended(Vec::new(), headers.into_iter())
     }
 }
 
@@ -298,6 +312,13 @@ mod tests {
         assert_eq!((headers.get("hop"), headers.text("hop")), (Some(&[0, 255][..]), None));
         assert_eq!((headers.text("tenant"), headers.get("other")), (Some("b"), None));
         assert_eq!(Headers::from_bytes(Bytes::copy_from_slice(headers.as_bytes())), Some(headers));
+    }
+
+    #[test]
+    fn a_received_name_must_be_utf_8() {
+        let received = |bytes| Headers::from_bytes(Bytes::from_static(bytes));
+        assert_eq!(received(b"\x02\xc3\xa4\x01\x00v").unwrap().get("ä"), Some(&b"v"[..]));
+        assert_eq!(received(b"\x01a\x00\x00\x01\xc3\x01\x00v"), None);
     }
 
     #[test]
