@@ -42,9 +42,9 @@ pub(crate) async fn at_quorum<R: TypedRequest + Sync>(
             continue;
         };
         let route = layout.route(hash, access);
+        let attempt = Arc::new(Attempt { node: Arc::clone(node), request: request.clone(), deadline });
         let ask = |(owner, counts_in): (&Slot, _)| {
-            let fence = Fence::new(&layout, owner.disk, hash);
-            let outcome = ask_owner::<R>(Arc::clone(node), owner.name.clone(), fence, request.clone(), deadline);
+            let outcome = attempt.ask::<R>(owner.name.clone(), Fence::new(&layout, owner.disk, hash));
             Ask { node: owner.name.clone(), counts_in, outcome: Box::pin(outcome) }
         };
         let asks = route.targets.into_iter().map(ask).collect();
@@ -78,43 +78,71 @@ async fn may_begin_again(node: &Node, layout: &Layout, is_outdated: bool, deadli
     (is_outdated || node.version() > layout.version()) && Instant::now() < deadline && !node.stopped.is_cancelled()
 }
 
-/// Repeats the request while the owner's refusal is one that passes.
-async fn ask_owner<R: TypedRequest>(
+/// What the requests to all owners under one version of the layout share.
+struct Attempt {
     node: Arc<Node>,
-    owner: NodeId,
-    fence: Fence,
-    mut request: Request,
+    request: Request,
     deadline: Instant,
-) -> Result<R::Reply, MessageError> {
-    let mut pause = PAUSE_MIN;
-    loop {
-        let refusal = match send_fenced(&node, &owner, fence, request.clone()).await? {
-            Ok(reply) => return reply.read::<R>().map_err(|source| MessageError::Unreadable { node: owner, source }),
-            Err(refusal) => refusal,
-        };
-        // Under a newer layout, the caller may not need this owner at all.
-        let is_outdated = refusal == Refusal::Ahead || node.version() > fence.version;
-        if is_outdated || !refusal.passes() || Instant::now() + 2 * pause >= deadline {
-            return Err(MessageError::Unconfirmed { node: owner, reason: refusal.reason(), is_outdated });
+}
+
+impl Attempt {
+    /// The future is kept small, because it is copied to the heap for every request.
+    fn ask<R: TypedRequest>(
+        self: &Arc<Self>,
+        owner: NodeId,
+        fence: Fence,
+    ) -> impl Future<Output = Result<R::Reply, MessageError>> + use<R> {
+        let call = self.node.caller.call_one(&owner, fenced(fence, self.request.clone()));
+        let attempt = Arc::clone(self);
+        async move {
+            let reply = match confirm(&attempt.node, &owner, fence, call.await?) {
+                Ok(reply) => reply,
+                Err(refusal) => Box::pin(attempt.repeat(&owner, fence, refusal)).await?,
+            };
+            reply.read::<R>().map_err(|source| MessageError::Unreadable { node: owner, source })
         }
-        Box::pin(sleep(pause)).await;
-        pause = PAUSE_MAX.min(2 * pause);
-        request.timeout = deadline.saturating_duration_since(Instant::now());
+    }
+
+    /// Repeats the request while the owner's refusal is one that passes.
+    async fn repeat(&self, owner: &NodeId, fence: Fence, mut refusal: Refusal) -> Result<Reply, MessageError> {
+        let mut pause = PAUSE_MIN;
+        loop {
+            // Under a newer layout, the caller may not need this owner at all.
+            let is_outdated = refusal == Refusal::Ahead || self.node.version() > fence.version;
+            if is_outdated || !refusal.passes() || Instant::now() + 2 * pause >= self.deadline {
+                return Err(MessageError::Unconfirmed { node: owner.clone(), reason: refusal.reason(), is_outdated });
+            }
+            sleep(pause).await;
+            pause = PAUSE_MAX.min(2 * pause);
+            let mut request = self.request.clone();
+            request.timeout = self.deadline.saturating_duration_since(Instant::now());
+            refusal = match send_fenced(&self.node, owner, fence, request).await? {
+                Ok(reply) => return Ok(reply),
+                Err(refusal) => refusal,
+            };
+        }
     }
 }
 
-/// One attempt. A reply is returned only if it confirms the fence.
+/// Sends a request once. A reply is returned only if it confirms the fence.
 pub(crate) async fn send_fenced(
     node: &Node,
     owner: &NodeId,
     fence: Fence,
-    mut request: Request,
+    request: Request,
 ) -> Result<Result<Reply, Refusal>, MessageError> {
-    request.headers = Headers::from_iter([(HEADER, fence.encode().as_flattened())]);
-    let mut reply = node.caller.call_one(owner, request).await?;
+    let reply = node.caller.call_one(owner, fenced(fence, request)).await?;
+    Ok(confirm(node, owner, fence, reply))
+}
+
+fn fenced(fence: Fence, request: Request) -> Request {
+    request.with_headers(Headers::from_iter([(HEADER, fence.encode().as_flattened())]))
+}
+
+fn confirm(node: &Node, owner: &NodeId, fence: Fence, mut reply: Reply) -> Result<Reply, Refusal> {
     let outcome = fence.unseal(&mut reply.body);
     if outcome == Err(Refusal::Ahead) && node.version() <= fence.version {
         node.want_fetch(Some(owner));
     }
-    Ok(outcome.map(|()| reply))
+    outcome.map(|()| reply)
 }
