@@ -9,7 +9,7 @@ use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::stream_fn;
 use cluster_manager::types::Seed;
 use cluster_manager::{Channel, Cluster, Message, NodeId, Outcome, Router, State, message_fn, request_fn};
-use cluster_testkit::net::{Group, Latency};
+use cluster_testkit::net::{Bandwidth, Group, Latency};
 use cluster_testkit::{LinkModel, Simulation, TestNet};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep};
@@ -53,17 +53,8 @@ fn short_path() -> LinkModel {
     LinkModel::lan().with_latency(Latency::Constant(MS))
 }
 
-/// With a round trip of 20 ms.
-fn long_path() -> LinkModel {
-    LinkModel::lan().with_latency(Latency::Constant(10 * MS))
-}
-
 async fn pair(net: &TestNet) -> [Cluster; 2] {
-    pair_over(net, short_path()).await
-}
-
-async fn pair_over(net: &TestNet, path: LinkModel) -> [Cluster; 2] {
-    net.net().set_model(path);
+    net.net().set_model(short_path());
     let nodes = ["a", "b"].map(|name| net.start(name, |node| node.router(router()).seeds(["a"])).unwrap());
     assert!(nodes[0].wait_for(2).await);
     assert!(nodes[1].wait_for(2).await);
@@ -211,7 +202,8 @@ async fn traffic_survives_a_nat_that_rebinds_and_forgets_the_carrier() {
 #[tokio::test(start_paused = true)]
 async fn a_long_path_gets_no_carrier_and_a_lossy_one_loses_it() {
     let net = TestNet::new();
-    let [a, b] = pair_over(&net, long_path()).await;
+    let [a, b] = pair(&net).await;
+    net.net().set_model(LinkModel::lan().with_latency(Latency::Constant(10 * MS)));
     echoes(&a, b.node(), [MIB; 4].into_iter()).await;
     assert_eq!(net.net().stats().carried_bytes, 0);
 
@@ -227,16 +219,16 @@ async fn a_long_path_gets_no_carrier_and_a_lossy_one_loses_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn links_that_begin_behind_a_queue_get_a_carrier_on_a_short_path() {
-    for (from, to) in [(0, 1), (1, 0)] {
+async fn a_transfer_leaves_a_carrier_that_begins_slowly_and_keeps_a_faster_one() {
+    for (mbit_per_s, is_carried) in [(10, false), (100, true)] {
         let net = TestNet::new();
-        let nodes = pair(&net).await;
-        let (from, to) = (&nodes[from], &nodes[to]);
-        net.net().set_model(long_path());
-        echo_on(from.open_bulk(to.node(), ECHO, 20 * S).await.unwrap(), 6 * MIB).await;
-        assert!(net.net().stats().carried_bytes > 6 * MIB as u64, "{:?}", net.net().stats());
-        echoes(from, to.node(), [MIB; 4].into_iter()).await;
-        assert!(has_carrier(from, to));
+        let [a, b] = pair(&net).await;
+        let bandwidth = Bandwidth { bytes_per_s: mbit_per_s * 125_000, queue_bytes: MIB as u64 };
+        net.net().set_model(LinkModel { bandwidth: Some(bandwidth), ..short_path() });
+        echo_on(a.open_bulk(b.node(), ECHO, 20 * S).await.unwrap(), 8 * MIB).await;
+        let stats = net.net().stats();
+        assert!(stats.carried_bytes > 0, "{stats:?}");
+        assert_eq!(stats.carried_bytes > stats.sent_bytes, is_carried, "{stats:?}");
     }
 }
 

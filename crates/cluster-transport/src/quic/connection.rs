@@ -37,7 +37,7 @@ use crate::transport::{
     SendHalf, Side, Way,
 };
 use backlog::{Backlog, Needs};
-use carrier::{Carrier, Carriers, RoundTripGuard};
+use carrier::{Carrier, Carriers};
 use client_memory::Clients;
 use credit::Credit;
 use halves::{Crowd, QuicRecv, QuicSend};
@@ -109,8 +109,6 @@ pub(super) struct QuicConnection {
     crowd: Crowd,
     /// `None` between members that have no credit of our own.
     backlog: Option<Arc<Backlog>>,
-    /// `None` if either side is a client.
-    round_trip: Option<RoundTripGuard>,
     /// The extra endpoint, if the connection uses a port of its own.
     detour: Option<Arc<Detour>>,
 }
@@ -136,7 +134,6 @@ impl QuicConnection {
         let stream_window = self.common.config.stream_window.into();
         let is_between_members = client.is_none() && matches!(self.common.judge.trust.own().role, Role::Node(_));
         let carriers = &self.common.carriers;
-        self.round_trip = is_between_members.then(|| carriers.round_trips.enter(&self.connection));
         let needs = Needs { has_credit, client, is_between_members, stream_window, carriers, dialled };
         self.backlog = self.task.as_ref().and_then(|task| Backlog::start(&self.connection, task, needs));
     }
@@ -201,18 +198,7 @@ impl QuicConnection {
         let shown = common.judge.shown(shows, identity, chain);
         let crowd = Crowd::new(task.clone());
         let closed_with = OnceLock::new();
-        Ok(Self {
-            connection,
-            fingerprint,
-            shown,
-            closed_with,
-            common,
-            task,
-            crowd,
-            backlog: None,
-            round_trip: None,
-            detour: None,
-        })
+        Ok(Self { connection, fingerprint, shown, closed_with, common, task, crowd, backlog: None, detour: None })
     }
 
     fn note_dropped(&self, datagrams: u64) {

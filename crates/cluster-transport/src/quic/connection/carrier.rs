@@ -14,7 +14,6 @@ mod inbox;
 mod receiving;
 mod record;
 mod registry;
-mod round_trips;
 mod secrets;
 mod sending;
 mod socket;
@@ -43,12 +42,12 @@ pub(super) use inbox::{InboxGuard, Next};
 use receiving::{Reading, Receiver};
 pub use record::check_record;
 pub(in crate::quic) use registry::Carriers;
-pub(super) use round_trips::RoundTripGuard;
 use secrets::Secrets;
 use sending::Sender;
 pub(super) use sending::{Route, Write};
 pub(in crate::quic) use socket::Tcp;
 pub use socket::{CarrierNetwork, CarrierSocket};
+use supervision::Verdict;
 
 /// A stream is carried once it writes so much between two polls of its connection.
 pub(super) const LARGE_LEN: usize = 16 << 10;
@@ -280,7 +279,7 @@ impl Carrier {
     fn want(self: &Arc<Self>, control: &mut Control) {
         let now = self.all.tasks.now();
         let is_due = matches!(control.phase, Phase::Paused { until } if until <= now);
-        if !is_due || self.all.round_trips.least(&self.connection) > ROUND_TRIP_MAX {
+        if !is_due || self.connection.stats().path.min_rtt > ROUND_TRIP_MAX {
             return;
         }
         let Some(room) = self.all.take_room() else { return };
@@ -380,7 +379,13 @@ impl Carrier {
         tokio::select! {
             biased;
             failed = exchange => failed,
-            verdict = supervision::watch(self) => Err(io::Error::other(verdict)),
+            verdict = supervision::watch(self) => {
+                if verdict == Verdict::Starved {
+                    // Each further attempt would slow the transfer again.
+                    self.control.lock().pause = PAUSE_MAX;
+                }
+                Err(io::Error::other(verdict))
+            }
         }
     }
 

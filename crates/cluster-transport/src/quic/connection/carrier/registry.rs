@@ -16,7 +16,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Carrier;
 use super::greeting::{self, Greeting};
-use super::round_trips::RoundTrips;
 use super::secrets::{self, LinkId, Secrets};
 use super::socket::{CarrierNetwork, CarrierSocket};
 use crate::quic::connection::credit::{Reporter, Signal};
@@ -34,7 +33,6 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(in crate::quic) struct Carriers {
     pub(super) tasks: Arc<Tasks>,
-    pub(in crate::quic::connection) round_trips: Arc<RoundTrips>,
     cipher: Option<&'static dyn Algorithm>,
     /// Not set if carriers are turned off.
     network: OnceLock<Arc<dyn CarrierNetwork>>,
@@ -55,7 +53,6 @@ impl Carriers {
     pub(in crate::quic) fn new(tasks: &Arc<Tasks>, provider: &CryptoProvider) -> Self {
         Self {
             tasks: Arc::clone(tasks),
-            round_trips: Arc::default(),
             cipher: secrets::cipher_of(provider),
             network: OnceLock::new(),
             is_listening: AtomicBool::new(false),

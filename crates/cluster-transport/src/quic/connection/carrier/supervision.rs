@@ -1,4 +1,4 @@
-//! Ends a carrier's TCP connection when it stalls, is idle, or runs on a path that loses packets.
+//! Ends a carrier's TCP connection when it stalls, is idle or starved, or runs on a path that loses packets.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,6 +17,9 @@ const IDLE_AFTER: u32 = 40;
 /// Fewer records between two checks are less than 32 Mbit/s.
 const SLOW_BELOW: u64 = 16;
 
+/// A transfer has filled its carrier after so long.
+const FILLED_AFTER: Duration = Duration::from_millis(50);
+
 /// A path is lossy if QUIC loses at least so many packets on it, and more than one in `LOST_ONE_IN`.
 const LOST_MIN: u64 = 4;
 const LOST_ONE_IN: u64 = 100;
@@ -32,6 +35,8 @@ pub(super) enum Verdict {
     Idle,
     #[error("the path loses packets")]
     Lossy,
+    #[error("the carrier gets too little of the path")]
+    Starved,
 }
 
 /// Counts since the link began.
@@ -88,10 +93,24 @@ impl Judge {
     }
 }
 
+/// Whether a carrier has begun slowly although records were waiting. Linux sizes a connection's share of the interface's
+/// queue by its least round trip, so one that begins behind another flow stays at a tenth of that flow's rate. UDP gets
+/// its full share, and costs little at such rates.
+const fn is_starved(first: Counts, filled: Counts, now: Counts) -> bool {
+    filled.sealed > now.acknowledged && now.acknowledged - first.acknowledged < SLOW_BELOW
+}
+
 pub(super) async fn watch(carrier: &Carrier) -> Verdict {
+    let first = Counts::of(carrier);
     // What went over UDP before the carrier may have overflowed a buffer, which says nothing about the path.
-    carrier.all.tasks.sleep(CHECK_EVERY).await;
-    let mut judge = Judge::new(Counts::of(carrier));
+    carrier.all.tasks.sleep(FILLED_AFTER).await;
+    let filled = Counts::of(carrier);
+    carrier.all.tasks.sleep(CHECK_EVERY - FILLED_AFTER).await;
+    let counts = Counts::of(carrier);
+    if carrier.is_transfer.load(Ordering::Relaxed) && is_starved(first, filled, counts) {
+        return Verdict::Starved;
+    }
+    let mut judge = Judge::new(counts);
     loop {
         carrier.all.tasks.sleep(CHECK_EVERY).await;
         let counts = Counts::of(carrier);
@@ -121,6 +140,14 @@ mod tests {
         assert_eq!(verdict_on(busy), None);
         assert_eq!(verdict_on(|check| Counts { received: check / 30, ..Counts::default() }), None);
         assert_eq!(verdict_on(|check| Counts { packets_lost: check / 2, ..busy(check) }), None, "one in 200");
+    }
+
+    #[test]
+    fn only_a_carrier_that_is_slow_while_records_wait_is_starved() {
+        let counts = |sealed, acknowledged| Counts { sealed, acknowledged, ..Counts::default() };
+        assert!(is_starved(counts(100, 100), counts(124, 100), counts(128, 104)));
+        assert!(!is_starved(counts(100, 100), counts(104, 100), counts(108, 104)), "its writer is slow");
+        assert!(!is_starved(counts(100, 100), counts(124, 104), counts(140, 116)), "it has 32 Mbit/s");
     }
 
     #[test]
