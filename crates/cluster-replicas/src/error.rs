@@ -81,7 +81,8 @@ pub enum StoreError {
         /// The error of the system.
         source: io::Error,
     },
-    /// The file is damaged, comes from a later release, or belongs to another node or layout. It is unchanged.
+    /// The file is damaged, comes from a later release, belongs to another node or layout, or cannot be locked. It is
+    /// unchanged.
     #[error("the layout file {} cannot be used: {reason}", .path.display())]
     #[non_exhaustive]
     Unusable {

@@ -49,9 +49,7 @@ impl LayoutFile {
                     let reason = "its directory does not exist. Create it, or mount its disk".to_owned();
                     return Err(StoreError::Unusable { path, reason });
                 }
-                io::ErrorKind::Unsupported => {
-                    return Err(StoreError::Unusable { path: lock_path, reason: source.to_string() });
-                }
+                io::ErrorKind::Unsupported => return Err(StoreError::Unusable { path, reason: source.to_string() }),
                 _ => return Err(StoreError::Io { path: lock_path, source }),
             }
         }
@@ -136,6 +134,6 @@ mod tests {
     #[tokio::test]
     async fn no_store_starts_on_a_storage_that_cannot_lock() {
         let error = LayoutFile::lock(Arc::new(WithoutLocks), Path::new("data")).await.unwrap_err().to_string();
-        assert!(error.contains("layout.lock") && error.contains("implement `Storage::lock`"), "{error}");
+        assert!(error.contains(LAYOUT_FILE) && error.contains("implement `Storage::lock`"), "{error}");
     }
 }
