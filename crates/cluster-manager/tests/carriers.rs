@@ -220,12 +220,14 @@ async fn a_long_path_gets_no_carrier_and_a_lossy_one_loses_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_transfer_leaves_a_carrier_that_begins_slowly_and_keeps_a_faster_one() {
-    for (mbit_per_s, is_carried) in [(10, false), (100, true)] {
+    for (mbit_per_s, first_write, is_carried) in [(10, MS, false), (10, S, false), (100, MS, true), (100, S, true)] {
         let net = TestNet::new();
         let [a, b] = pair(&net).await;
         let bandwidth = Bandwidth { bytes_per_s: mbit_per_s * 125_000, queue_bytes: MIB as u64 };
         net.net().set_model(LinkModel { bandwidth: Some(bandwidth), ..short_path() });
-        echo_on(a.open_bulk(b.node(), ECHO, 20 * S).await.unwrap(), 8 * MIB).await;
+        let stream = a.open_bulk(b.node(), ECHO, 20 * S).await.unwrap();
+        sleep(first_write).await;
+        echo_on(stream, 8 * MIB).await;
         let stats = net.net().stats();
         assert!(stats.carried_bytes > 0, "{stats:?}");
         assert_eq!(stats.carried_bytes > stats.sent_bytes, is_carried, "{stats:?}");

@@ -101,16 +101,34 @@ const fn is_starved(first: Counts, filled: Counts, now: Counts) -> bool {
 }
 
 pub(super) async fn watch(carrier: &Carrier) -> Verdict {
-    let first = Counts::of(carrier);
-    // What went over UDP before the carrier may have overflowed a buffer, which says nothing about the path.
-    carrier.all.tasks.sleep(FILLED_AFTER).await;
-    let filled = Counts::of(carrier);
-    carrier.all.tasks.sleep(CHECK_EVERY - FILLED_AFTER).await;
-    let counts = Counts::of(carrier);
-    if carrier.is_transfer.load(Ordering::Relaxed) && is_starved(first, filled, counts) {
-        return Verdict::Starved;
+    tokio::select! {
+        biased;
+        verdict = watch_counts(carrier) => verdict,
+        () = until_starved(carrier) => Verdict::Starved,
     }
-    let mut judge = Judge::new(counts);
+}
+
+/// A transfer may begin to write at any time. Once a carrier has been fast, it keeps its share.
+async fn until_starved(carrier: &Carrier) {
+    loop {
+        let first = Counts::of(carrier);
+        carrier.all.tasks.sleep(FILLED_AFTER).await;
+        let filled = Counts::of(carrier);
+        carrier.all.tasks.sleep(CHECK_EVERY - FILLED_AFTER).await;
+        let now = Counts::of(carrier);
+        if !carrier.is_transfer.load(Ordering::Relaxed) || now.acknowledged - first.acknowledged >= SLOW_BELOW {
+            return std::future::pending().await;
+        }
+        if is_starved(first, filled, now) {
+            return;
+        }
+    }
+}
+
+async fn watch_counts(carrier: &Carrier) -> Verdict {
+    // What went over UDP before the carrier may have overflowed a buffer, which says nothing about the path.
+    carrier.all.tasks.sleep(CHECK_EVERY).await;
+    let mut judge = Judge::new(Counts::of(carrier));
     loop {
         carrier.all.tasks.sleep(CHECK_EVERY).await;
         let counts = Counts::of(carrier);
