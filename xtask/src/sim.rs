@@ -27,7 +27,7 @@ const RUNNER_WORDS: [&str; 17] = [
 ];
 
 /// Its options, and whether each takes a value.
-const RUNNER_OPTIONS: [(&str, bool); 21] = [
+const RUNNER_OPTIONS: [(&str, bool); 22] = [
     ("--lifelines", false),
     ("--base", true),
     ("--each", true),
@@ -37,6 +37,7 @@ const RUNNER_OPTIONS: [(&str, bool); 21] = [
     ("--seconds", true),
     ("--help", false),
     ("--verify", false),
+    ("--hashes", false),
     ("--disturb", false),
     ("--jobs", true),
     ("--seeds", true),

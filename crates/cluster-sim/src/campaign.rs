@@ -53,6 +53,9 @@ pub(crate) struct Options {
     /// Runs each seed twice, in two processes, and compares the traces.
     #[arg(long)]
     verify: bool,
+    /// Prints the hash of each run's trace instead of the tables. A change that alters no behaviour leaves them equal.
+    #[arg(long)]
+    hashes: bool,
     /// Makes each process behave differently, to test that the comparison notices.
     #[arg(long, hide = true)]
     disturb: bool,
@@ -156,6 +159,9 @@ fn run_from(options: &Options, base: u64, workers: usize) -> bool {
     let (began, watch) = (Instant::now(), Stopwatch::start_with_children());
     let reports = work_through(&jobs, workers, options.verify);
     let results: Vec<(&Job, &WorkerReport)> = jobs.iter().zip(&reports).collect();
+    if options.hashes {
+        return print_hashes(&results);
+    }
     summary(&results, began.elapsed(), watch.seconds());
     let failed: Vec<&(&Job, &WorkerReport)> =
         results.iter().filter(|(_, report)| !report.findings.is_empty()).collect();
@@ -179,6 +185,14 @@ fn run_from(options: &Options, base: u64, workers: usize) -> bool {
         println!("\nall {} runs kept every promise", results.len());
     }
     failed.is_empty() && all_covered
+}
+
+/// Leaves out the runs in real time, which have no repeatable trace. Returns whether all runs have passed.
+fn print_hashes(results: &[(&Job, &WorkerReport)]) -> bool {
+    for (job, report) in results.iter().filter(|(job, _)| job.level != Level::L2) {
+        println!("{} {} {} {}", job.scenario, job.level, job.seed, report.hash);
+    }
+    results.iter().all(|(_, report)| report.findings.is_empty())
 }
 
 /// Prints the coverage table; returns whether the coverage is sufficient.

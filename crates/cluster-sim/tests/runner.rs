@@ -41,6 +41,20 @@ fn the_same_seed_gives_the_same_trace_in_two_processes() {
 }
 
 #[test]
+fn hashes_stay_equal_unless_the_behaviour_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    let hashes = |more: &[&str]| {
+        let args = ["scenarios", "crash-one", "--seeds", "2", "--level", "L1", "--hashes"];
+        String::from_utf8(run(&[&args, more].concat(), dir.path()).stdout).unwrap()
+    };
+    let first = hashes(&[]);
+    let runs: Vec<&str> = first.lines().map(|line| line.rsplit_once(' ').unwrap().0).collect();
+    assert_eq!(runs, ["crash-one L1 1", "crash-one L1 2"]);
+    assert_eq!(hashes(&[]), first);
+    assert_ne!(hashes(&["--disturb"]), first);
+}
+
+#[test]
 fn a_run_that_differs_is_caught_and_the_first_event_is_shown() {
     let dir = tempfile::tempdir().unwrap();
     let output = run(&["scenarios", "crash-one", "--seed", "1", "--verify", "--disturb"], dir.path());
