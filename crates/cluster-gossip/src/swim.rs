@@ -33,20 +33,16 @@
 //   it hears no member is *unshared*: its application sees it, but no other member does.
 // - A *gap* is a time in which this node's own loop did not run.
 
-mod contexts;
+mod api;
 mod dissemination;
-mod explaining;
-mod inbound;
+mod exchange;
 mod known;
 mod members;
-mod outbox;
 mod output;
-mod own;
 mod prejoined;
 mod probe;
+mod shared;
 mod standing;
-mod timeouts;
-mod timers;
 mod trust;
 mod verdict;
 
@@ -64,36 +60,36 @@ use crate::planted::Bug;
 use crate::seal::{NoSeal, Proof, Seal};
 use crate::user_broadcasts::UserBroadcasts;
 
-pub use explaining::Grounds;
+pub use api::explaining::Grounds;
+pub use known::clocks::ClockOffset;
+pub use known::leave::LeaveProgress;
 pub use members::adopting::ZONE_KEY;
-pub use members::leave::LeaveProgress;
 pub use members::reaping::ForgetError;
 pub use output::{Output, PeerInfo, RequestToken, SwimStats};
 pub use prejoined::Prejoined;
 pub use probe::round::Probing;
 pub use standing::newcomers::Welcome;
 pub use standing::quorum::Standing;
-pub use trust::clocks::ClockOffset;
 
 use dissemination::corrections::Corrections;
 use dissemination::pace::Pace;
+use known::clocks::WallClock;
 use known::exits::Exits;
+use known::first_view::FirstView;
 use known::isolation::Isolation;
+use known::leave::Leave;
 use known::links::Links;
 use known::surge::Surge;
 use known::tombstones::Tombstones;
 use known::unproven::UnprovenMembers;
 use known::view::View;
 use members::down::DownMembers;
-use members::first_view::FirstView;
-use members::leave::Leave;
 use members::metadata::MetadataFetches;
 use members::reaping::Merge;
-use outbox::Outbox;
 use probe::round::Rounds;
+use shared::outbox::Outbox;
+use shared::timers::Timers;
 use standing::quorum::QuorumTracker;
-use timers::Timers;
-use trust::clocks::WallClock;
 use trust::ledger::Ledger;
 use trust::parked::Parked;
 use trust::rivals::Rivals;

@@ -1,8 +1,6 @@
 //! How news travels: in datagrams, and by comparing views on streams.
 
 pub(super) mod corrections;
-mod exchange;
-pub(super) mod lists;
 pub(super) mod pace;
 mod packing;
 mod sending;

@@ -3,7 +3,5 @@
 mod direct;
 mod helping;
 mod indirect;
-mod linking;
 pub(super) mod policy;
 pub(super) mod round;
-mod signs;

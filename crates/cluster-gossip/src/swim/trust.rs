@@ -1,7 +1,6 @@
 //! What is believed from whom. `belief` decides; `ledger` and `parked` remember; `vetting` acts.
 
 mod belief;
-pub(super) mod clocks;
 pub(super) mod ledger;
 mod origins;
 pub(super) mod parked;

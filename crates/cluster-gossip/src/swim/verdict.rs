@@ -37,10 +37,10 @@
 //! Two ways pass `judge` by. `fail_overdue_away` (`members/leaving.rs`) fails a member that is not back in time, and
 //! `merge_entry` adopts a vetted verdict at once if that process is not live here.
 
-pub(super) mod assessment;
 mod exits;
 mod isolation;
 mod judging;
 mod relaying;
 pub(super) mod reported;
+mod signs;
 mod voting;

@@ -7,7 +7,7 @@ use super::packing::{Packed, Packer};
 use crate::broadcast::{News, transmissions, vote_transmissions};
 use crate::seal::statement_of_broadcast;
 use crate::swim::known::links::any_of;
-use crate::swim::outbox::Purpose;
+use crate::swim::shared::outbox::Purpose;
 use crate::swim::{Output, Swim};
 use crate::user_broadcasts::BroadcastError;
 use crate::wire::exchange::WHOLE_MAX;

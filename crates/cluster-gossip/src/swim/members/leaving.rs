@@ -12,11 +12,11 @@ use std::time::Duration;
 use cluster_sites::reachable;
 use cluster_types::{Accusation, Claim, Evidence, Instant, NodeId, State};
 
-use super::leave::{Leave, LeaveProgress};
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
 use crate::sites;
 use crate::swim::Swim;
+use crate::swim::known::leave::{Leave, LeaveProgress};
 use crate::wire::DatagramKind;
 
 impl Swim {

@@ -17,7 +17,7 @@ use crate::seal::{Checked, Seal, statement_of, statement_of_vote};
 use crate::swim::known::links::Links;
 use crate::swim::known::records::Records;
 use crate::swim::known::unproven::UnprovenMembers;
-use crate::swim::verdict::assessment::Assessment;
+use crate::swim::shared::assessment::Assessment;
 use crate::wire::{Entry, Update};
 
 /// How often a member may have refuted while one of its messages was on the way.

@@ -13,7 +13,7 @@ use super::ledger::FailureReport;
 use super::parked::Waiting;
 use crate::sites;
 use crate::swim::known::records::Arrival;
-use crate::swim::timers::SyncPartner;
+use crate::swim::shared::timers::SyncPartner;
 use crate::swim::{Output, Swim};
 use crate::wire::{Entry, Request, Update};
 

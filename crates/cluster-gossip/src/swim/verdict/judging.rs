@@ -6,11 +6,11 @@ use std::time::Duration;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Instant, NodeId, State};
 
-use super::assessment::{Due, EXIT_VOTES_NEEDED, Reason};
 use crate::broadcast::{News, Rank};
 use crate::sites;
 use crate::swim::dissemination::pace::Urgency;
 use crate::swim::known::suspicion::Helpers;
+use crate::swim::shared::assessment::{Due, EXIT_VOTES_NEEDED, Reason};
 use crate::swim::{Output, Swim};
 use crate::wire::{DatagramKind, Vote};
 

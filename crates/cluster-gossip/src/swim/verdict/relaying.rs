@@ -8,12 +8,12 @@
 use cluster_sites::reachable;
 use cluster_types::{Instant, NodeId};
 
-use super::assessment::Assessment;
 use crate::broadcast::{News, Rank, vote_transmissions};
 use crate::seal::Proof;
 use crate::sites;
 use crate::swim::Swim;
 use crate::swim::known::suspicion::VoteRecord;
+use crate::swim::shared::assessment::Assessment;
 use crate::wire::Vote;
 
 /// How many more votes are passed on than a verdict needs: gossip may miss a member.

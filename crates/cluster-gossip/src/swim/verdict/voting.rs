@@ -7,12 +7,12 @@ use std::time::Duration;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Instant, NodeId, State};
 
-use super::assessment::EXIT_VOTES_NEEDED;
 use crate::broadcast::{News, Rank};
 use crate::seal::statement_of_vote;
 use crate::sites;
 use crate::swim::dissemination::pace::Urgency;
 use crate::swim::known::suspicion::{Heard, Helpers, SignOfLife, VoteRecord};
+use crate::swim::shared::assessment::EXIT_VOTES_NEEDED;
 use crate::swim::{Output, Swim};
 use crate::wire::{DatagramKind, Update};
 

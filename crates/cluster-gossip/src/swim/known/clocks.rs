@@ -5,8 +5,8 @@ use std::fmt;
 
 use cluster_types::{Incarnation, Instant};
 
+use super::contact::Contact;
 use crate::swim::Swim;
-use crate::swim::known::contact::Contact;
 
 /// Clocks that differ by more seconds than this are reported.
 const TOLERATED_S: u64 = 60;

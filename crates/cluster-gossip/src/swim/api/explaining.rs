@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use cluster_types::{Evidence, Instant, Member, NodeId, State};
 
-use super::Swim;
-use super::known::view::MemberRecord;
-use super::members::reaping::reap_at;
-use super::probe::round::Probing;
-use super::trust::clocks::ClockOffset;
-use super::verdict::assessment::Assessment;
+use crate::swim::Swim;
+use crate::swim::known::clocks::ClockOffset;
+use crate::swim::known::view::MemberRecord;
+use crate::swim::members::reaping::reap_at;
+use crate::swim::probe::round::Probing;
+use crate::swim::shared::assessment::Assessment;
 use crate::wire::Vote;
 
 /// What the core knows about one member. Durations are as of the moment of the call.

@@ -1,12 +1,17 @@
 //! Builds the read-only contexts from which the pure parts decide.
 
+pub(super) mod assessment;
+pub(super) mod lists;
+pub(super) mod outbox;
+pub(super) mod timers;
+
 use cluster_types::{Instant, NodeId};
 
 use super::Swim;
-use super::dissemination::lists::Lists;
 use super::known::records::Records;
 use super::probe::policy::ProbePolicy;
-use super::verdict::assessment::{Assessment, Judge};
+use assessment::{Assessment, Judge};
+use lists::Lists;
 
 impl Swim {
     pub(super) fn records(&self, now: Instant) -> Records<'_> {

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use cluster_types::{Instant, Life, NodeId};
 
-use super::round::Cause;
 use crate::swim::known::suspicion::Helpers;
+use crate::swim::probe::round::Cause;
 use crate::swim::{PeerInfo, Swim};
 use crate::wire::DatagramKind;
 

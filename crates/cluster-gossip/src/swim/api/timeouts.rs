@@ -5,11 +5,11 @@ use std::time::Duration;
 use cluster_sites::{buggify, sometimes};
 use cluster_types::{EventKind, Instant, NodeId, State};
 
-use super::known::suspicion::Helpers;
-use super::{Output, Swim};
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
 use crate::sites;
+use crate::swim::known::suspicion::Helpers;
+use crate::swim::{Output, Swim};
 use crate::wire::Request;
 
 /// How late a timeout may be processed on a busy machine before it counts.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use cluster_types::{Claim, Instant, Member, State};
 
-use super::{Output, PeerInfo, Swim};
 use crate::registry::Statement;
 use crate::seal::{PROOFS, Proof, statement_of};
+use crate::swim::{Output, PeerInfo, Swim};
 
 impl Swim {
     /// What this node says about itself in a hello.
@@ -16,12 +16,12 @@ impl Swim {
     }
 
     /// This node's claim has changed: it is signed, and used in hellos from now on.
-    pub(super) fn publish_own(&mut self) {
+    pub(crate) fn publish_own(&mut self) {
         self.publish_own_withdrawing(false);
     }
 
     /// `withdraws` if the claim replaces one with a higher incarnation.
-    pub(super) fn publish_own_withdrawing(&mut self, withdraws: bool) {
+    pub(crate) fn publish_own_withdrawing(&mut self, withdraws: bool) {
         self.own_proof = self.seal.sign(&statement_of(&self.own));
         self.outbox.emit(Output::OwnChanged {
             claim: self.own.clone(),
@@ -33,7 +33,7 @@ impl Swim {
     }
 
     /// Whether this node signs its broadcasts, and demands proof of broadcasts and of members.
-    pub(super) fn demands_proofs(&self) -> bool {
+    pub(crate) fn demands_proofs(&self) -> bool {
         self.seal.is_demanded() && self.own.facts.features().has(PROOFS)
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use cluster_sites::reachable;
 use cluster_types::{Instant, NodeId};
 
-use super::{PeerInfo, RequestToken, Swim};
 use crate::sites;
+use crate::swim::{PeerInfo, RequestToken, Swim};
 use crate::wire::{Answer, Datagram, DatagramKind, Read, Request, WireError};
 
 impl Swim {

@@ -6,11 +6,11 @@ use std::time::Duration;
 use cluster_sites::{buggify, reachable, sometimes};
 use cluster_types::{Claim, Instant, NodeId, State};
 
-use super::lists::{ALL_BUCKETS, Claims, Page, claims_of};
-use super::pace::Urgency;
 use crate::sites;
+use crate::swim::dissemination::pace::Urgency;
 use crate::swim::known::records::Arrival;
-use crate::swim::outbox::{Comparison, Pending, Purpose};
+use crate::swim::shared::lists::{ALL_BUCKETS, Claims, Page, claims_of};
+use crate::swim::shared::outbox::{Comparison, Pending, Purpose};
 use crate::swim::{Output, PeerInfo, Swim};
 use crate::wire::exchange::{CERTIFICATES_MAX, WHOLE_MAX};
 use crate::wire::{Answer, Entry, Request, Update};

@@ -7,13 +7,13 @@ use cluster_sites::{reachable, sometimes};
 use cluster_types::limits::MEMBERS_MAX;
 use cluster_types::{Claim, Instant, Member, NodeId, State};
 
-use super::reaping::retention;
 use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
 use crate::sites;
 use crate::swim::dissemination::pace::Urgency;
 use crate::swim::known::records::Arrival;
 use crate::swim::known::unproven::is_same_process;
+use crate::swim::members::reaping::retention;
 use crate::swim::trust::parked::Waiting;
 use crate::swim::verdict::reported::{Reporter, is_reported_verdict};
 use crate::swim::{PeerInfo, Swim};

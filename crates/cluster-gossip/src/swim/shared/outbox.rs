@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use cluster_types::NodeId;
 
-use super::output::{Output, RequestToken};
+use crate::swim::output::{Output, RequestToken};
 use crate::wire::Request;
 
 /// How many outputs an empty queue keeps room for.

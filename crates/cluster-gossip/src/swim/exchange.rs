@@ -1,0 +1,4 @@
+//! Merging what peers say, and exchanges on streams.
+
+mod comparing;
+mod merging;
