@@ -4,20 +4,24 @@
 //! until there are none left, and sleeps until [`Swim::next_deadline`]. The core has no socket, clock or thread; the
 //! same inputs always give the same outputs.
 //!
-//! | module | responsibility |
-//! |---|---|
-//! | `inbound`, `timeouts` | the inputs: what arrives from the network, and what is due |
-//! | `probe` | whether a member answers |
-//! | `verdict` | votes, and when they make a member `failed` |
-//! | `trust` | what is believed from whom |
-//! | `dissemination` | gossip, and comparing views |
-//! | `members` | how records change: merging, leaving, reaping |
-//! | `standing` | whether the other members still hear this node |
-//! | `known` | the state that all of these read |
-//! | `explaining` | what is known about a member, and why |
+//! The core is built in layers, each in a module of its own. A layer calls only those below it.
 //!
-//! Decisions are made by parts that cannot reach the whole, such as `Assessment`, `TrustContext` and `Isolation`. The methods of
-//! [`Swim`] carry them out.
+//! | module | type | responsibility |
+//! |---|---|---|
+//! | `api` | [`Swim`] | the inputs: what arrives from the network, what is due, and what the application asks |
+//! | `exchange` | `Exchange` | merging updates, joining, and comparing views |
+//! | `trust` | `Trust` | what is believed from whom, and refutations |
+//! | `verdict` | `Verdicts` | signs of life, votes, and when they make a member `failed` |
+//! | `members` | `Members` | how records change: adopting, publishing, leaving, reaping |
+//! | `probe` | `Prober` | whether a member answers |
+//! | `dissemination` | `Gossip` | the news that waits, and the datagrams that carry it |
+//! | `shared` | `Shared` | the state that several layers need, made of the parts in `known` and `standing` |
+//!
+//! [`Swim`] owns all state. A layer's type lives for one call, as in `self.prober().ping(now, node)`. It borrows its
+//! own state, `Shared`, and the states of the lower layers that it calls, so it has no way to reach a higher one. The
+//! fields of a state are private to its layer, and others can only query it.
+//!
+//! Decisions are made by pure parts, such as `Assessment`, `TrustContext` and `ProbePolicy`. The layers carry them out.
 
 // The terms of the core. `swim/verdict.rs` follows a member from a missed ping to `failed`.
 //
@@ -46,19 +50,21 @@ mod standing;
 mod trust;
 mod verdict;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_failure::LocalHealth;
-use cluster_types::seed::Draws;
-use cluster_types::{Claim, ClusterName, Instant, Member, Metadata, NodeId, Seed};
+use cluster_types::{Claim, ClusterName, Instant, Metadata, Seed};
 
-use crate::broadcast::{BroadcastQueue, News, Rank};
 use crate::config::{PlanKind, SwimConfig};
 use crate::plan::{ProbePlan, RingPlan, RoundRobinPlan};
-use crate::planted::Bug;
-use crate::seal::{NoSeal, Proof, Seal};
-use crate::user_broadcasts::UserBroadcasts;
+use crate::seal::Seal;
+
+use dissemination::{Gossip, GossipState};
+use exchange::Exchange;
+use members::{Members, MembersState};
+use probe::{Prober, ProberState};
+use shared::Shared;
+use trust::{Trust, TrustState};
+use verdict::Verdicts;
 
 pub use api::explaining::Grounds;
 pub use known::clocks::ClockOffset;
@@ -70,29 +76,6 @@ pub use prejoined::Prejoined;
 pub use probe::round::Probing;
 pub use standing::newcomers::Welcome;
 pub use standing::quorum::Standing;
-
-use dissemination::corrections::Corrections;
-use dissemination::pace::Pace;
-use known::clocks::WallClock;
-use known::exits::Exits;
-use known::first_view::FirstView;
-use known::isolation::Isolation;
-use known::leave::Leave;
-use known::links::Links;
-use known::surge::Surge;
-use known::tombstones::Tombstones;
-use known::unproven::UnprovenMembers;
-use known::view::View;
-use members::down::DownMembers;
-use members::metadata::MetadataFetches;
-use members::reaping::Merge;
-use probe::round::Rounds;
-use shared::outbox::Outbox;
-use shared::timers::Timers;
-use standing::quorum::QuorumTracker;
-use trust::ledger::Ledger;
-use trust::parked::Parked;
-use trust::rivals::Rivals;
 
 /// The membership core of one node: SWIM with Lifeguard's local health and a failure timeout.
 ///
@@ -125,60 +108,11 @@ use trust::rivals::Rivals;
 /// [The crate's example](crate#example) has a driver.
 #[derive(Debug)]
 pub struct Swim {
-    // This node.
-    config: SwimConfig,
-    own: Claim,
-    /// This node's signature of its own claim.
-    own_proof: Option<Proof>,
-    own_metadata: Metadata,
-    /// Whether the application says that it is healthy. Acknowledgements carry it.
-    app_healthy: bool,
-    wall_clock: WallClock,
-    rivals: Rivals,
-    leaving: Option<Leave>,
-
-    // What it knows of the others.
-    view: View,
-    /// Members that are away for a moment, and when each is due back.
-    away_until: BTreeMap<NodeId, Instant>,
-    tombstones: Tombstones,
-    metadata_fetches: MetadataFetches,
-    down_members: DownMembers,
-    merge: Merge,
-
-    // What it believes.
-    /// Signs for this node and checks the signatures of others.
-    seal: Arc<dyn Seal>,
-    ledger: Ledger,
-    parked: Parked,
-    unproven: UnprovenMembers,
-
-    // Failure detection.
-    plan: Box<dyn ProbePlan>,
-    rounds: Rounds,
-    /// Helpers that did not answer, and how often. If a helper turns out to be alive, this counts against this node's
-    /// own health: the helper was not at fault.
-    silent_helpers: BTreeMap<NodeId, usize>,
-    health: LocalHealth,
-    exits: Exits,
-    isolation: Isolation,
-    quorum: QuorumTracker,
-
-    // Dissemination.
-    queue: BroadcastQueue,
-    user_broadcasts: UserBroadcasts,
-    corrections: Corrections,
-    pace: Pace,
-    surge: Surge,
-
-    // Input and output.
-    links: Links,
-    timers: Timers,
-    outbox: Outbox,
-    draws: Draws,
-    stats: SwimStats,
-    first_view: FirstView,
-    has_admitted: bool,
+    shared: Shared,
+    gossip: GossipState,
+    prober: ProberState,
+    members: MembersState,
+    trust: TrustState,
 }
 
 impl Swim {
@@ -216,162 +150,87 @@ impl Swim {
         let config = config.bounded();
         plan.insert(now, &own.node, metadata.value(ZONE_KEY).unwrap_or_default());
         let own = Claim { meta_version: u32::from(!metadata.is_empty()), ..own };
-        let mut draws = seed.derive("swim", 0).stream();
-        let mut swim = Self {
-            timers: Timers::new(now, &config, &mut draws),
-            isolation: Isolation::new(now, config.budget),
-            ledger: Ledger::new(config.budget.total()),
-            metadata_fetches: MetadataFetches::new(config.probe_timeout),
-            pace: Pace::new(now, config.gossip_interval),
-            config,
-            own,
-            own_metadata: metadata,
-            wall_clock: WallClock::new(origin_unix_ms),
-            view: View::new(seed.derive("view", 0)),
-            tombstones: Tombstones::default(),
-            down_members: DownMembers::default(),
-            merge: Merge::default(),
-            corrections: Corrections::default(),
-            surge: Surge::default(),
-            app_healthy: true,
-            seal: Arc::new(NoSeal),
-            own_proof: None,
-            parked: Parked::default(),
-            unproven: UnprovenMembers::default(),
-            silent_helpers: BTreeMap::new(),
-            exits: Exits::default(),
-            quorum: QuorumTracker::default(),
-            links: Links::default(),
-            plan,
-            queue: BroadcastQueue::default(),
-            user_broadcasts: UserBroadcasts::default(),
-            health: LocalHealth::default(),
-            rounds: Rounds::default(),
-            rivals: Rivals::default(),
-            leaving: None,
-            away_until: BTreeMap::new(),
-            outbox: Outbox::default(),
-            draws,
-            stats: SwimStats::default(),
-            first_view: FirstView::default(),
-            has_admitted: false,
-        };
-        swim.publish_own();
-        swim
+        let gossip = GossipState::new(now, &config);
+        let members = MembersState::new(&config);
+        let trust = TrustState::new(&config);
+        let mut shared = Shared::new(config, plan, own, metadata, origin_unix_ms, seed, now);
+        shared.publish_own();
+        Self { shared, gossip, prober: ProberState::default(), members, trust }
     }
 
     /// Signs what this node says from now on, and checks the signatures of others. Without a seal, the core believes
     /// everything that members say about each other.
     #[must_use]
     pub fn with_seal(mut self, seal: Arc<dyn Seal>) -> Self {
-        self.seal = seal;
-        self.publish_own();
+        self.shared.seal = seal;
+        self.shared.publish_own();
         self
-    }
-
-    /// Signs this node's claim again. Call it when its credentials have changed.
-    pub fn resign(&mut self, now: Instant) {
-        self.publish_own();
-        self.flush(now);
-    }
-
-    /// This node's own claim.
-    #[must_use]
-    pub const fn own(&self) -> &Claim {
-        &self.own
     }
 
     /// The settings of this core.
     #[must_use]
     pub const fn config(&self) -> &SwimConfig {
-        &self.config
-    }
-
-    /// This node's own metadata.
-    #[must_use]
-    pub const fn own_metadata(&self) -> &Metadata {
-        &self.own_metadata
-    }
-
-    /// The record of another node, if it is known.
-    #[must_use]
-    pub fn member(&self, node: &NodeId) -> Option<&Arc<Member>> {
-        self.view.get(node).map(|known| &known.member)
-    }
-
-    /// How many other members are alive or suspected.
-    #[must_use]
-    pub const fn live_others(&self) -> usize {
-        self.view.live()
-    }
-
-    /// Whether this node has ever known all members that another one knew: it has joined, or a comparison has brought
-    /// no news. A link alone tells of one member.
-    #[must_use]
-    pub const fn has_whole_view(&self) -> bool {
-        matches!(self.first_view, FirstView::Whole)
-    }
-
-    /// Whether many members have joined within the last seconds. Their machines are probably busy, so a driver should
-    /// make only a few handshakes at a time.
-    #[must_use]
-    pub fn has_join_surge(&self, now: Instant) -> bool {
-        self.surge.is_on(now)
-    }
-
-    /// Whether that surge is still bringing many members. Each changes which links are wanted, so dials can wait.
-    #[must_use]
-    pub fn is_view_growing(&self, now: Instant) -> bool {
-        self.surge.is_growing(now)
-    }
-
-    /// Whether another node has joined through this one.
-    #[must_use]
-    pub const fn has_admitted(&self) -> bool {
-        self.has_admitted
+        &self.shared.config
     }
 
     /// Counters since the start.
     #[must_use]
     pub const fn stats(&self) -> SwimStats {
-        let (broadcasts_over_limit, tombstones_over_limit) =
-            (self.user_broadcasts.over_limit(), self.tombstones.over_limit());
-        SwimStats { broadcasts_over_limit, tombstones_over_limit, ..self.stats }
-    }
-
-    /// How little this node trusts its own judgement, from 0 (it trusts it fully) to 8.
-    #[must_use]
-    pub const fn local_health(&self) -> LocalHealth {
-        self.health
+        let broadcasts_over_limit = self.gossip.broadcasts_over_limit();
+        let tombstones_over_limit = self.shared.tombstones.over_limit();
+        SwimStats { broadcasts_over_limit, tombstones_over_limit, ..self.shared.stats }
     }
 
     /// The next output to act on, or `None` if there are none left.
     pub fn poll_output(&mut self) -> Option<Output> {
-        self.outbox.poll()
+        self.shared.outbox.poll()
     }
 
-    /// Replaces this node's metadata and announces the change.
-    pub fn set_metadata(&mut self, now: Instant, metadata: Metadata) {
-        self.plan.insert(now, &self.own.node, metadata.value(ZONE_KEY).unwrap_or_default());
-        self.own_metadata = metadata;
-        if self.config.has(Bug::MetadataNotTold) {
-            return self.publish_own();
+    /// Ends the handling of an input: sends what it has made due at once.
+    fn flush(&mut self, now: Instant) {
+        self.prober().settle_plan(now);
+        self.gossip().send_corrections(now);
+        self.trust().request_certificates();
+        self.gossip().send_urgent(now);
+    }
+
+    const fn gossip(&mut self) -> Gossip<'_> {
+        Gossip { shared: &mut self.shared, state: &mut self.gossip }
+    }
+
+    const fn prober(&mut self) -> Prober<'_> {
+        Prober { shared: &mut self.shared, state: &mut self.prober, gossip: &mut self.gossip }
+    }
+
+    const fn members(&mut self) -> Members<'_> {
+        Members {
+            shared: &mut self.shared,
+            state: &mut self.members,
+            gossip: &mut self.gossip,
+            prober: &mut self.prober,
         }
-        self.own.meta_version += 1;
-        self.publish_own();
-        self.queue.push(Rank::Membership, News::Claim(self.own.node.clone()));
-        self.flush(now);
     }
 
-    /// Whether the application is healthy, as it last said.
-    #[must_use]
-    pub const fn is_application_healthy(&self) -> bool {
-        self.app_healthy
+    const fn verdicts(&mut self) -> Verdicts<'_> {
+        Verdicts {
+            shared: &mut self.shared,
+            gossip: &mut self.gossip,
+            prober: &mut self.prober,
+            members: &mut self.members,
+        }
     }
 
-    /// Sets whether the application is healthy. A process whose application hangs still answers probes, so its answers
-    /// carry this flag.
-    pub fn set_application_health(&mut self, healthy: bool) {
-        self.app_healthy = healthy;
+    const fn trust(&mut self) -> Trust<'_> {
+        Trust { shared: &mut self.shared, state: &mut self.trust, gossip: &mut self.gossip }
+    }
+
+    const fn exchange(&mut self) -> Exchange<'_> {
+        Exchange {
+            shared: &mut self.shared,
+            gossip: &mut self.gossip,
+            prober: &mut self.prober,
+            members: &mut self.members,
+            trust: &mut self.trust,
+        }
     }
 }

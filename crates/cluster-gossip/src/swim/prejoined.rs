@@ -41,7 +41,9 @@ impl Prejoined {
             PlanKind::Rings => Box::new(self.rings.for_node(own.node.clone(), seed)),
             PlanKind::RoundRobin => {
                 let mut plan = RoundRobinPlan::new(own.node.clone(), self.config.budget.period(), seed, now);
-                self.everybody.iter().for_each(|node| plan.insert(now, node, ""));
+                for node in &self.everybody {
+                    plan.insert(now, node, "");
+                }
                 Box::new(plan)
             }
         };
@@ -49,7 +51,7 @@ impl Prejoined {
         view.remove(&own.node);
         let config = self.config.clone();
         let mut swim = Swim::with_plan(config, plan, own, Metadata::default(), origin_unix_ms, seed, now);
-        swim.view = view;
+        swim.shared.view = view;
         swim
     }
 }

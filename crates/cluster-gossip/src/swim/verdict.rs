@@ -1,18 +1,20 @@
-//! From a missed ping to `failed`. `assessment` decides; the other modules gather its evidence and carry out its
-//! decision. `swim.rs` defines the terms, and `docs/dev/membership.md` has the rules and their reasons.
+//! The layer that leads from a missed ping to `failed`. `shared/assessment.rs` decides; this layer gathers its evidence
+//! and carries out its decision. `swim.rs` defines the terms, and `docs/dev/membership.md` has the rules and their
+//! reasons.
 //!
 //! # A verdict by silence
 //!
-//! `handle_timeout` in `timeouts.rs` drives steps 1, 2 and 5. Paths are relative to `swim/`.
+//! `handle_timeout` in `api/timeouts.rs` drives steps 1, 2 and 5. Paths are relative to `swim/`.
 //!
 //! 1. **The ping.** In `probe/direct.rs`, `take_turns` calls `start_round` for each subject whose turn has come.
-//! 2. **The indirect probe.** In `probe/indirect.rs`, `advance_rounds` repeats the ping once. At the deadline,
-//!    `probe_indirect` asks the linked helpers, which probe in `handle_ping_req` (`probe/helping.rs`). If they are too
-//!    few, `dial_helpers` may extend the round once. `fail_round` ends it, and calls `accuse` if `ProbePolicy::counts`.
+//! 2. **The indirect probe.** In `probe/indirect.rs`, `advance_round` repeats the ping once. At the deadline,
+//!    `probe_indirect` asks the linked helpers, which probe in `help` (`probe/helping.rs`). If they are too few,
+//!    `dial_helpers` may extend the round once. `fail_round` ends it. If `ProbePolicy::counts`, `advance_rounds` in
+//!    `verdict/outcomes.rs` gets it back as `Unanswered`, and calls `accuse`.
 //! 3. **The first vote.** In `verdict/voting.rs`, `accuse` calls `cast_vote`, which makes the member a suspect, signs
 //!    the vote and tells the suspect. `enter_vote` records the vote, queues it for gossip and schedules step 5. If this
 //!    node has heard no member since the round began, the suspicion is unshared, and nothing is sent.
-//! 4. **The other votes.** On each node that the vote reaches, `learn_entry` in `members/merging.rs` has it checked by
+//! 4. **The other votes.** On each node that the vote reaches, `learn_entry` in `exchange/merging.rs` has it checked by
 //!    `vet` (`trust/vetting.rs`). `merge_entry` then adopts the suspicion, and `handle_vote` (`verdict/relaying.rs`)
 //!    records the vote and passes it on if others need it. An observer whose probe as a helper has failed votes at
 //!    once, in `confirm_suspicion`. Any other begins step 1 out of turn, in `probe_accused`.
@@ -22,7 +24,7 @@
 //! 6. **The verdict.** `declare_failed` changes the record with `adopt`, which also queues it for gossip. `publish_with`
 //!    emits the `Output::Publish` from which the application learns of it. Both are in `members/adopting.rs`.
 //!
-//! A sign of life (`note_sign` in `probe/signs.rs`) ends the round. After step 3 it only restarts the silence, unless
+//! A sign of life (`note_sign` in `verdict/signs.rs`) ends the round. After step 3 it only restarts the silence, unless
 //! the suspicion is unshared. A shared one takes a refutation: the suspect calls `refute` (`trust/refutation.rs`), and
 //! each node that adopts the new incarnation drops the votes, in `update_evidence` (`members/adopting.rs`).
 //!
@@ -40,7 +42,36 @@
 mod exits;
 mod isolation;
 mod judging;
+mod outcomes;
 mod relaying;
 pub(super) mod reported;
 mod signs;
 mod voting;
+
+use super::dissemination::{Gossip, GossipState};
+use super::members::{Members, MembersState};
+use super::probe::{Prober, ProberState};
+use super::shared::Shared;
+
+/// Casts votes and reaches verdicts. It has no state: votes lie in the members' records.
+#[derive(Debug)]
+pub(super) struct Verdicts<'a> {
+    pub(super) shared: &'a mut Shared,
+    pub(super) gossip: &'a mut GossipState,
+    pub(super) prober: &'a mut ProberState,
+    pub(super) members: &'a mut MembersState,
+}
+
+impl Verdicts<'_> {
+    const fn gossip(&mut self) -> Gossip<'_> {
+        Gossip { shared: self.shared, state: self.gossip }
+    }
+
+    const fn prober(&mut self) -> Prober<'_> {
+        Prober { shared: self.shared, state: self.prober, gossip: self.gossip }
+    }
+
+    const fn members(&mut self) -> Members<'_> {
+        Members { shared: self.shared, state: self.members, gossip: self.gossip, prober: self.prober }
+    }
+}

@@ -97,41 +97,39 @@ impl Swim {
     /// What this node knows about a member or about itself, and why. `None` if it does not know the node.
     #[must_use]
     pub fn explain(&self, now: Instant, node: &NodeId) -> Option<Grounds> {
-        if *node == self.own.node {
-            let member = Member::new(self.own.clone(), Instant::START).with_metadata(self.own_metadata.clone());
-            return Some(self.grounds(now, &Arc::new(member), None));
-        }
-        let known = self.view.get(node)?;
-        Some(self.grounds(now, &known.member, Some(known)))
-    }
-
-    fn grounds(&self, now: Instant, member: &Arc<Member>, known: Option<&MemberRecord>) -> Grounds {
-        let node = member.node();
+        let (member, known) = if *node == self.shared.own.node {
+            let member =
+                Member::new(self.shared.own.clone(), Instant::START).with_metadata(self.shared.own_metadata.clone());
+            (Arc::new(member), None)
+        } else {
+            let known = self.shared.view.get(node)?;
+            (Arc::clone(&known.member), Some(known))
+        };
         let contact = known.and_then(MemberRecord::contact);
         let suspect = known.filter(|known| known.state() == State::Suspect);
         let votes = contact.filter(|_| suspect.is_some()).map(|contact| contact.suspicion.votes(now));
-        let assessment = suspect.and_then(|_| self.assessment(now, node));
-        Grounds {
-            member: Arc::clone(member),
+        let assessment = suspect.and_then(|_| self.shared.assessment(now, node));
+        Some(Grounds {
             held_for: now.since(member.since),
-            observers: self.plan.observers_of(node),
-            linked: self.links.has(node),
+            observers: self.shared.plan.observers_of(node),
+            linked: self.shared.links.has(node),
             last_sign: contact.map(|contact| now.since(contact.last_sign)),
             rtt: contact.and_then(|contact| contact.rtt.smoothed()),
             phi_milli: contact.and_then(|contact| contact.heartbeat.as_ref()).map(|heartbeat| heartbeat.phi_milli(now)),
             unhealthy: contact.is_some_and(|contact| contact.unhealthy),
             deaf: contact.is_some_and(|contact| contact.deaf),
             clock_offset: match known {
-                Some(_) => contact.filter(|_| self.observes(node)).and_then(|it| self.wall_clock.offset_of(it)),
+                Some(_) => contact.filter(|_| self.observes(node)).and_then(|it| self.shared.wall_clock.offset_of(it)),
                 None => self.clock_offset(),
             },
-            unreachable: self.links.is_unreachable(node),
-            probing: self.rounds.values().filter(|round| round.target == *node).map(|round| round.probing()).max(),
+            unreachable: self.shared.links.is_unreachable(node),
+            probing: self.prober.probing(node),
             evidence: assessment.as_ref().map(Assessment::evidence),
             votes: votes.unwrap_or_default(),
             fails_in: assessment.and_then(|assessment| assessment.due()).map(|due| due.at.since(now)),
-            local_health: self.health.score(),
-            forgotten_in: reap_at(&self.view, &self.config, node).map(|at| at.since(now)),
-        }
+            local_health: self.shared.health.score(),
+            forgotten_in: reap_at(&self.shared.view, &self.shared.config, node).map(|at| at.since(now)),
+            member,
+        })
     }
 }

@@ -3,10 +3,9 @@
 
 use std::fmt;
 
-use cluster_types::{Incarnation, Instant};
+use cluster_types::Instant;
 
 use super::contact::Contact;
-use crate::swim::Swim;
 
 /// Clocks that differ by more seconds than this are reported.
 const TOLERATED_S: u64 = 60;
@@ -19,7 +18,7 @@ pub struct ClockOffset {
 }
 
 impl ClockOffset {
-    fn if_notable(ahead_s: i64) -> Option<Self> {
+    pub(crate) fn if_notable(ahead_s: i64) -> Option<Self> {
         (ahead_s.unsigned_abs() > TOLERATED_S).then_some(Self { ahead_s })
     }
 }
@@ -43,6 +42,15 @@ impl WallClock {
         Self { origin_ms, latest_origin_ms: origin_ms }
     }
 
+    pub(crate) fn set(&mut self, now: Instant, unix_ms: u64) {
+        self.origin_ms = unix_ms.saturating_sub(millis(now));
+        self.latest_origin_ms = self.latest_origin_ms.max(self.origin_ms);
+    }
+
+    pub(crate) const fn forget_steps_back(&mut self) {
+        self.latest_origin_ms = self.origin_ms;
+    }
+
     pub(crate) fn unix_s(self, now: Instant) -> u64 {
         self.origin_ms.saturating_add(millis(now)) / 1_000
     }
@@ -58,7 +66,7 @@ impl WallClock {
         self.seconds_ahead(member).and_then(ClockOffset::if_notable)
     }
 
-    fn seconds_ahead(self, member: &Contact) -> Option<i64> {
+    pub(crate) fn seconds_ahead(self, member: &Contact) -> Option<i64> {
         Some(member.origin_unix_s?.saturating_sub_unsigned(self.origin_ms / 1_000))
     }
 
@@ -70,32 +78,4 @@ impl WallClock {
 
 fn millis(now: Instant) -> u64 {
     u64::try_from(now.since_origin().as_millis()).unwrap_or(u64::MAX)
-}
-
-impl Swim {
-    /// Sets the wall clock, in milliseconds since 1970.
-    ///
-    /// No member admits a node whose incarnation is more than a day in the future. If this node has not met any member,
-    /// it takes a new incarnation from the corrected clock.
-    pub fn set_wall_clock(&mut self, now: Instant, unix_ms: u64) {
-        let clock = &mut self.wall_clock;
-        clock.origin_ms = unix_ms.saturating_sub(millis(now));
-        clock.latest_origin_ms = clock.latest_origin_ms.max(clock.origin_ms);
-        if self.view.len() == 0 && self.links.is_empty() && !self.own.incarnation.is_plausible(unix_ms) {
-            self.wall_clock = WallClock::new(self.wall_clock.origin_ms);
-            self.own.incarnation = Incarnation::from_unix_ms(unix_ms);
-            self.publish_own_withdrawing(true);
-        }
-    }
-
-    /// How far this node's clock is from those of its subjects, if most of them differ from it by more than a minute.
-    #[must_use]
-    pub fn clock_offset(&self) -> Option<ClockOffset> {
-        let subjects = self.plan.neighbours().into_iter().filter(|node| self.observes(node));
-        let theirs = subjects.filter_map(|node| self.wall_clock.seconds_ahead(self.view.contact(&node)?));
-        let ahead: Vec<i64> = theirs.map(i64::saturating_neg).collect();
-        let mut notable: Vec<ClockOffset> = ahead.iter().copied().filter_map(ClockOffset::if_notable).collect();
-        notable.sort_unstable();
-        (notable.len() * 2 > ahead.len()).then(|| notable[notable.len() / 2])
-    }
 }

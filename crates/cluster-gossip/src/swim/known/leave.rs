@@ -31,7 +31,8 @@ impl Leave {
     pub(crate) fn add(&mut self, now: Instant, node: &NodeId) {
         if self.asked.insert(node.clone()) {
             self.waiting.insert(node.clone());
-            (self.next_send, self.alone_until) = (now, now + ACK_TIMEOUT);
+            self.next_send = now;
+            self.alone_until = now + ACK_TIMEOUT;
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster_types::{Instant, NodeId};
 
-use crate::swim::Swim;
+use super::Members;
 use crate::wire::Request;
 use crate::wire::exchange::BODIES_MAX;
 
@@ -73,32 +73,31 @@ impl DownMembers {
     }
 }
 
-impl Swim {
-    /// They include unproven suspects, which would otherwise lose their keys for a moment at their verdict.
-    pub(crate) fn incomplete_down_members(&self) -> impl Iterator<Item = &NodeId> {
-        let lacks_metadata = |node| self.view.get(node).is_some_and(|known| !known.member.metadata_arrived);
-        let down = self.view.gone().keys().filter(move |node| lacks_metadata(node) || self.unproven.has(node));
-        down.chain(self.view.suspects().iter().filter(|node| self.unproven.has(node)))
+impl Members<'_> {
+    pub(crate) fn ask_about_down_members_soon(&mut self, now: Instant) {
+        self.state.down_members.ask_soon(now);
     }
 
     /// Sends the request that is due, if any.
-    pub(crate) fn ask_about_down_members(&mut self, now: Instant) {
-        let DownMembers { ask_at, pause, last_asked, .. } = &mut self.down_members;
+    pub(super) fn ask_about_down_members(&mut self, now: Instant) {
+        let DownMembers { ask_at, pause, last_asked, .. } = &mut self.state.down_members;
         if now < *ask_at {
             return;
         }
         // On a long path, several rounds would fetch the same metadata. A peer that hangs is passed over after a second.
-        if *pause < PAUSE_UNANSWERED && last_asked.as_ref().is_some_and(|peer| self.outbox.awaits_metadata_from(peer)) {
+        if *pause < PAUSE_UNANSWERED
+            && last_asked.as_ref().is_some_and(|peer| self.shared.outbox.awaits_metadata_from(peer))
+        {
             *ask_at = now + *pause;
             *pause *= 2;
             return;
         }
-        let mut nodes = Vec::from_iter(self.incomplete_down_members().cloned());
-        if let Some(peer) = self.down_members.begin_round(now, nodes.len(), &self.gossip_peers()) {
+        let mut nodes: Vec<NodeId> = self.shared.incomplete_down_members().cloned().collect();
+        if let Some(peer) = self.state.down_members.begin_round(now, nodes.len(), &self.shared.gossip_peers()) {
             // In random order, or members that nobody knows would keep the others out of every request.
-            self.draws.shuffle(&mut nodes);
+            self.shared.draws.shuffle(&mut nodes);
             nodes.truncate(BODIES_MAX);
-            self.outbox.request(&peer, &Request::Metadata(nodes));
+            self.shared.outbox.request(&peer, &Request::Metadata(nodes));
         }
     }
 }

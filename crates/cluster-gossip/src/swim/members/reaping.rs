@@ -6,16 +6,22 @@
 
 use std::time::Duration;
 
-use cluster_types::{Blame, Blamed, Claim, Instant, NodeId, State};
+use cluster_sites::reachable;
+use cluster_types::limits::MEMBERS_MAX;
+use cluster_types::{Blame, Blamed, Claim, EventKind, Instant, NodeId, State};
 
+use super::Members;
+use crate::broadcast::Rank;
 use crate::config::SwimConfig;
+use crate::sites;
+use crate::swim::dissemination::Gossip;
 use crate::swim::known::view::{MemberRecord, View};
-use crate::swim::{Output, Swim};
+use crate::swim::output::Output;
 use crate::wire::exchange::WHOLE_MAX;
 
 /// How long a member that left is remembered at most. No node waits for it, and where names change with every
 /// deployment, three days of them would fill the view.
-const LEFT_KEPT: Duration = Duration::from_secs(60 * 60);
+const LEFT_KEPT: Duration = Duration::from_hours(1);
 
 /// Failed members that return within this time of each other belong to the same merge.
 const MERGE_WINDOW: Duration = Duration::from_secs(1);
@@ -100,43 +106,45 @@ impl Merge {
     }
 }
 
-impl Swim {
+impl Members<'_> {
     /// Forgets members that have been gone for long enough.
     pub(crate) fn reap(&mut self, now: Instant) {
-        let is_due = |node: &&NodeId| reap_at(&self.view, &self.config, node).is_some_and(|at| now >= at);
-        let due: Vec<NodeId> = self.view.gone().keys().filter(is_due).cloned().collect();
-        due.into_iter().for_each(|node| self.reap_member(now, node));
-    }
-
-    /// Forgets a member and keeps its last claim as a tombstone.
-    pub(crate) fn reap_member(&mut self, now: Instant, node: NodeId) {
-        self.queue.remove(&crate::broadcast::News::Claim(node.clone()));
-        let is_unconfirmed = self.view.get(&node).is_some_and(MemberRecord::is_unconfirmed);
-        if let Some(member) = self.view.remove(&node) {
-            self.tombstones.add(now, member.claim.clone(), is_unconfirmed);
-            self.user_broadcasts.forget(&node);
-            self.unproven.forget(&node);
-            self.isolation.clear_unshared(&node);
-            self.outbox.emit(Output::Forget { node });
+        let is_due = |node: &&NodeId| reap_at(&self.shared.view, &self.shared.config, node).is_some_and(|at| now >= at);
+        let due: Vec<NodeId> = self.shared.view.gone().keys().filter(is_due).cloned().collect();
+        for node in due {
+            self.reap_member(now, node);
         }
     }
 
-    /// Forgets a member before its time, because it will not return. The other nodes learn of this when views are
-    /// compared, and forget it as well, unless they have newer information. A new process with the same name can join.
-    ///
-    /// # Errors
-    /// Fails if the member is not known here, or has neither failed nor left.
-    pub fn forget(&mut self, now: Instant, node: &NodeId) -> Result<(), ForgetError> {
-        let state = if *node == self.own.node { Some(self.own.state) } else { self.view.claim(node).map(|c| c.state) };
+    /// Forgets a member and keeps its last claim as a tombstone.
+    fn reap_member(&mut self, now: Instant, node: NodeId) {
+        self.gossip().unqueue_claim(node.clone());
+        let is_unconfirmed = self.shared.view.get(&node).is_some_and(MemberRecord::is_unconfirmed);
+        if let Some(member) = self.shared.view.remove(&node) {
+            self.shared.tombstones.add(now, member.claim.clone(), is_unconfirmed);
+            self.gossip().forget_broadcasts(&node);
+            self.shared.unproven.forget(&node);
+            self.shared.isolation.clear_unshared(&node);
+            self.shared.outbox.emit(Output::Forget { node });
+        }
+    }
+
+    /// Forgets a member before its time, on the operator's request.
+    pub(crate) fn forget(&mut self, now: Instant, node: &NodeId) -> Result<(), ForgetError> {
+        let state = if *node == self.shared.own.node {
+            Some(self.shared.own.state)
+        } else {
+            self.shared.view.claim(node).map(|c| c.state)
+        };
         match state {
             // It was reaped, but still counted against this node's majority.
-            None if self.quorum.forget(node) => Ok(()),
+            None if self.shared.quorum.forget(node) => Ok(()),
             None => Err(ForgetError::Unknown { node: node.clone() }),
             Some(state) if state.keeps_its_place() => Err(ForgetError::StillThere { node: node.clone(), state }),
             Some(_) => {
-                self.quorum.forget(node);
+                self.shared.quorum.forget(node);
                 self.reap_member(now, node.clone());
-                self.timers.sync_soon(now, &mut self.draws);
+                self.shared.timers.sync_soon(now, &mut self.shared.draws);
                 Ok(())
             }
         }
@@ -145,21 +153,50 @@ impl Swim {
     /// Other nodes have forgotten a member. This node follows, unless it knows something newer.
     pub(crate) fn forget_with_others(&mut self, now: Instant, incoming: &Claim) {
         let is_gone = |held: &&Claim| !held.state.keeps_its_place() && !held.supersedes(incoming);
-        if self.view.claim(&incoming.node).is_some_and(|held| is_gone(&held)) {
+        if self.shared.view.claim(&incoming.node).is_some_and(|held| is_gone(&held)) {
             self.reap_member(now, incoming.node.clone());
-            self.timers.sync_soon(now, &mut self.draws);
+            self.shared.timers.sync_soon(now, &mut self.shared.draws);
         }
     }
 
-    /// The failed members that this node would observe if they were alive. The driver must keep dialling them, every
-    /// few seconds, or a partition never heals: no [`Output`] asks for these dials. Only a member's observers list it,
-    /// so a large cluster does not flood it.
-    #[must_use]
-    pub fn lost_members(&self) -> Vec<(NodeId, std::net::SocketAddr)> {
-        let failed = self.view.gone().keys().filter_map(|node| self.view.claim(node));
-        let failed = failed.filter(|claim| claim.state == State::Failed);
-        let mine = failed.filter(|claim| self.plan.observers_of(&claim.node).contains(&self.own.node));
-        mine.map(|claim| (claim.node.clone(), claim.addr)).collect()
+    /// Whether an unknown node is added. It is not if it was reaped and this is outdated news of it, nor if the view is
+    /// full. Dead members make room for live ones.
+    pub(crate) fn may_enter(&mut self, now: Instant, claim: &Claim, from: &NodeId) -> bool {
+        if self.shared.tombstones.get(&claim.node).is_some_and(|last| !claim.state.is_live() || !claim.supersedes(last))
+        {
+            reachable!(sites::TOMBSTONE_REJECTS);
+            if claim.state == State::Alive {
+                self.gossip().correct_about(from, &claim.node);
+            }
+            return false;
+        }
+        if self.shared.view.len() >= MEMBERS_MAX {
+            let Some(oldest) = claim.state.is_live().then(|| self.shared.view.first_to_forget()).flatten() else {
+                self.shared.stats.over_limit += 1;
+                return false;
+            };
+            self.reap_member(now, oldest);
+        }
+        self.shared.tombstones.remove(&claim.node);
+        true
+    }
+
+    /// Tells the application of a merge, once no more members return.
+    pub(crate) fn report_merge(&mut self, now: Instant) {
+        if let Some(members) = self.state.merge.poll(now) {
+            self.shared.outbox.emit(Output::Event(EventKind::Merged { members }));
+            self.state.down_members.ask_soon(now);
+        }
+    }
+
+    /// Gossips the return of failed members once more. A node that misses this too has been deaf for so long that it
+    /// compares views.
+    pub(crate) fn repeat_returns(&mut self, now: Instant) {
+        let by = now - self.shared.config.budget.period() * 2;
+        let mut gossip = Gossip { shared: self.shared, state: self.gossip };
+        for node in self.state.merge.take_returned(by) {
+            gossip.queue_claim(Rank::Membership, node);
+        }
     }
 }
 

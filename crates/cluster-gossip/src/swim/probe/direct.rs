@@ -1,5 +1,5 @@
 //! Probe rounds. This node first probes the target directly. If there is no answer, it asks other observers of the
-//! target to probe it, and tries a stream at the same time. If there is still no answer, it accuses the target.
+//! target to probe it, and tries a stream at the same time. If there is still no answer, the target is accused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,17 +7,18 @@ use std::time::Duration;
 use cluster_sites::{buggify, sometimes};
 use cluster_types::{EventKind, HealthFault, Instant, NodeId};
 
+use super::Prober;
 use super::round::{Cause, Round, Stage};
 use crate::health::Heartbeat;
 use crate::sites;
-use crate::swim::{Output, Swim};
+use crate::swim::output::Output;
 use crate::wire::DatagramKind;
 
-impl Swim {
+impl Prober<'_> {
     /// Probes every subject whose turn it is.
     pub(crate) fn take_turns(&mut self, now: Instant) {
-        while let Some(target) = self.plan.take_turn(now) {
-            self.stats.probes += 1;
+        while let Some(target) = self.shared.plan.take_turn(now) {
+            self.shared.stats.probes += 1;
             self.start_round(now, &target, Cause::Turn);
         }
     }
@@ -25,30 +26,36 @@ impl Swim {
     /// Starts a round on this node's own behalf, unless one is in flight.
     pub(crate) fn start_round(&mut self, now: Instant, target: &NodeId, why: Cause) {
         let own = |round: &Round| round.target == *target && !matches!(round.stage, Stage::Helping { .. });
-        if self.rounds.values().any(own) {
+        if self.state.rounds.values().any(own) {
             sometimes!(sites::CROSSING_UNHEARD, why == Cause::Overdue);
             return;
         }
         let timeout = self.probe_policy(now).timeout(target);
         let timeout = if buggify!(sites::SHORT_TIMEOUT) { timeout / 4 } else { timeout };
-        let contact = self.view.contact(target);
+        let contact = self.shared.view.contact(target);
         let rtt = contact.and_then(|contact| contact.rtt.smoothed()).unwrap_or_default().min(timeout);
         // The answer to the repeated ping needs a round trip, too.
-        let deadline = now + (timeout + rtt).min(self.health.stretch(self.config.probe_timeout));
+        let deadline = now + (timeout + rtt).min(self.shared.health.stretch(self.shared.config.probe_timeout));
         let stage = Stage::Direct { deadline, again: Some(now + (timeout + rtt) / 2) };
         self.open_round(now, target, stage, why);
     }
 
-    pub(crate) fn open_round(&mut self, now: Instant, target: &NodeId, stage: Stage, why: Cause) {
-        let Some(known) = self.view.get_mut(target) else { return };
+    pub(super) fn open_round(&mut self, now: Instant, target: &NodeId, stage: Stage, why: Cause) {
+        let Some(known) = self.shared.view.get_mut(target) else { return };
         known.ensure_contact();
-        let seq = self.rounds.next_seq();
-        let sent = self.links.has(target);
+        let seq = self.state.rounds.next_seq();
+        let sent = self.shared.links.has(target);
         tracing::debug!(peer = %target, seq, cause = ?why, linked = sent, "probe started");
-        self.rounds.insert(seq, Round { target: target.clone(), started: now, pinged: now, sent, why, stage });
+        self.state.rounds.insert(seq, Round { target: target.clone(), started: now, pinged: now, sent, why, stage });
         if sent {
-            self.send(now, target, DatagramKind::Ping, seq, None);
+            self.gossip().send(now, target, DatagramKind::Ping, seq, None);
         }
+    }
+
+    /// Sends a ping that belongs to no round. Any packet in return is a sign of life; a missing one means nothing.
+    pub(crate) fn ping(&mut self, now: Instant, to: &NodeId) {
+        let seq = self.state.rounds.next_seq();
+        self.gossip().send(now, to, DatagramKind::Ping, seq, None);
     }
 
     /// Handles an acknowledgement. It yields a round-trip sample if possible, and says when the subject wants this node
@@ -62,23 +69,26 @@ impl Swim {
         unhealthy: bool,
     ) {
         if let Some(turn_in) = turn {
-            self.plan.note_given_turn(now, from, turn_in);
+            self.shared.plan.note_given_turn(now, from, turn_in);
         }
-        self.quorum.note_answered(from, seq);
-        if self.quorum.awaits_answers(now) {
+        self.shared.quorum.note_answered(from, seq);
+        if self.shared.quorum.awaits_answers(now) {
             self.judge_standing(now, false);
         }
-        let round = self.rounds.get(seq).filter(|round| round.target == *from);
-        let answered = round.map(|round| (round.sample(now), round.is_scheduled(), self.plan.spacing(from)));
-        let Some(known) = self.view.get_mut(from) else { return };
+        let round = self.state.rounds.get(seq).filter(|round| round.target == *from);
+        let answered = round.map(|round| (round.sample(now), round.is_scheduled(), self.shared.plan.spacing(from)));
+        let Some(known) = self.shared.view.get_mut(from) else { return };
         let contact = known.ensure_contact();
         if let Some((sample, scheduled, spacing)) = answered {
-            sample.into_iter().for_each(|sample| contact.rtt.note_sample(sample));
+            if let Some(sample) = sample {
+                contact.rtt.note_sample(sample);
+            }
             match spacing {
                 Some(spacing) if scheduled => {
                     let heartbeat = contact.heartbeat.get_or_insert_with(|| Heartbeat::new(spacing, now));
                     heartbeat.beat_of(now, spacing);
-                    self.timers.heartbeats_due_at = self.timers.heartbeats_due_at.min(heartbeat.quiet_until());
+                    self.shared.timers.heartbeats_due_at =
+                        self.shared.timers.heartbeats_due_at.min(heartbeat.quiet_until());
                 }
                 Some(_) => {}
                 // This node does not probe it on a schedule.
@@ -89,28 +99,29 @@ impl Swim {
         contact.unhealthy = unhealthy;
         if news {
             let member = Arc::clone(&known.member);
-            self.outbox.emit(Output::Event(EventKind::HealthCheckFailed { member, fault: HealthFault::Unhealthy }));
+            let fault = HealthFault::Unhealthy;
+            self.shared.outbox.emit(Output::Event(EventKind::HealthCheckFailed { member, fault }));
         }
     }
 
     /// Checks the heartbeat of every subject. An overdue one is probed out of turn, and suspected only if neither this
     /// node nor a helper gets an answer.
     pub(crate) fn check_heartbeats(&mut self, now: Instant) {
-        if now < self.timers.heartbeats_due_at {
+        if now < self.shared.timers.heartbeats_due_at {
             return;
         }
-        self.timers.heartbeats_due_at = Instant::END;
-        for subject in self.plan.neighbours() {
-            let Some(known) = self.view.get_mut(&subject) else { continue };
+        self.shared.timers.heartbeats_due_at = Instant::END;
+        for subject in self.shared.plan.neighbours() {
+            let Some(known) = self.shared.view.get_mut(&subject) else { continue };
             let member = Arc::clone(&known.member);
             let Some(heartbeat) = known.contact_mut().and_then(|contact| contact.heartbeat.as_mut()) else { continue };
-            self.timers.heartbeats_due_at = self.timers.heartbeats_due_at.min(heartbeat.quiet_until());
-            if self.plan.spacing(&subject).is_none() {
+            self.shared.timers.heartbeats_due_at = self.shared.timers.heartbeats_due_at.min(heartbeat.quiet_until());
+            if self.shared.plan.spacing(&subject).is_none() {
                 continue;
             }
             let Some(phi_milli) = heartbeat.crossing(now) else { continue };
             let fault = HealthFault::Overdue { phi_milli };
-            self.outbox.emit(Output::Event(EventKind::HealthCheckFailed { member, fault }));
+            self.shared.outbox.emit(Output::Event(EventKind::HealthCheckFailed { member, fault }));
             self.start_round(now, &subject, Cause::Overdue);
         }
     }
@@ -119,36 +130,59 @@ impl Swim {
     /// votes of its observers within one round, although most of them are not linked to each other. An answer refutes
     /// the accusation at once.
     pub(crate) fn probe_accused(&mut self, now: Instant, subject: &NodeId) {
-        let contact = self.view.contact(subject);
-        let settled =
-            contact.is_some_and(|contact| contact.suspicion.accuses(&self.own.node) || contact.missed_since.is_some());
-        if !settled && self.plan.spacing(subject).is_some() && self.leaving.is_none() {
+        let contact = self.shared.view.contact(subject);
+        let settled = contact
+            .is_some_and(|contact| contact.suspicion.accuses(&self.shared.own.node) || contact.missed_since.is_some());
+        if !settled && self.shared.plan.spacing(subject).is_some() && self.shared.leaving.is_none() {
             self.start_round(now, subject, Cause::Turn);
         }
     }
 
-    /// An authenticated packet arrived from `node`, which answers every round about it.
+    /// An authenticated packet arrived from `node`, which answers every round about it. The ping-reqs that it has left
+    /// unanswered count against this node's own health.
     pub(crate) fn close_rounds(&mut self, now: Instant, node: &NodeId) {
-        for seq in self.rounds.seqs_where(|round| round.target == *node && round.sent) {
-            let Some(round) = self.rounds.remove(seq) else {
+        self.shared.health.note_missed_nacks(self.state.silent_helpers.remove(node).unwrap_or(0));
+        for seq in self.state.rounds.seqs_where(|round| round.target == *node && round.sent) {
+            let Some(round) = self.state.rounds.remove(seq) else {
                 continue;
             };
             tracing::debug!(peer = %node, seq, after = ?now.since(round.started), "probe answered");
             match round.stage {
-                Stage::Direct { .. } if round.why != Cause::Sweep => self.health.note_success(),
+                Stage::Direct { .. } if round.why != Cause::Sweep => self.shared.health.note_success(),
                 Stage::Direct { .. } | Stage::Indirect(_) => {}
-                Stage::Helping { asker, seq, .. } => self.send(now, &asker, DatagramKind::Relayed, seq, None),
+                Stage::Helping { asker, seq, .. } => self.gossip().send(now, &asker, DatagramKind::Relayed, seq, None),
             }
         }
     }
 
     /// Ends the rounds about a node that is no longer a member.
     pub(crate) fn forget_rounds(&mut self, now: Instant, node: &NodeId) {
-        for seq in self.rounds.seqs_where(|round| round.target == *node) {
+        self.state.silent_helpers.remove(node);
+        for seq in self.state.rounds.seqs_where(|round| round.target == *node) {
             // The asker must not blame itself for the silence.
-            if let Some(Round { stage: Stage::Helping { asker, seq, .. }, .. }) = self.rounds.remove(seq) {
-                self.send(now, &asker, DatagramKind::Nack, seq, None);
+            if let Some(Round { stage: Stage::Helping { asker, seq, .. }, .. }) = self.state.rounds.remove(seq) {
+                self.gossip().send(now, &asker, DatagramKind::Nack, seq, None);
             }
         }
+    }
+
+    /// Ends the rounds about a member that this node runs on its own behalf.
+    pub(crate) fn cancel_own_rounds_about(&mut self, node: &NodeId) {
+        self.state.rounds.remove_own_about(node);
+    }
+
+    /// Ends all rounds that this node runs on its own behalf.
+    pub(crate) fn cancel_own_rounds(&mut self) {
+        self.state.rounds.remove_own();
+    }
+
+    pub(crate) fn cancel_all_rounds(&mut self) {
+        self.state.rounds.clear();
+    }
+
+    /// This node was stopped for `gap`, so the rounds in flight get that much more time.
+    pub(crate) fn extend_rounds(&mut self, now: Instant, gap: Duration) {
+        sometimes!(sites::GAP_MOVES_ROUNDS, !self.state.rounds.is_empty());
+        self.state.rounds.shift(now, gap, self.shared.config.probe_timeout_min);
     }
 }

@@ -8,9 +8,10 @@ use std::time::Duration;
 use cluster_sites::reachable;
 use cluster_types::{Instant, NodeId};
 
+use super::Prober;
 use super::round::{Cause, Round, Stage};
 use crate::sites;
-use crate::swim::{Output, Swim};
+use crate::swim::output::Output;
 use crate::wire::DatagramKind;
 
 /// How soon a member that answers others, but not this node, is probed again; and after how long the link to it is
@@ -18,67 +19,67 @@ use crate::wire::DatagramKind;
 const BAD_PATH_RETRY: Duration = Duration::from_secs(1);
 const BAD_PATH_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Swim {
+impl Prober<'_> {
     /// Probes the target on behalf of `asker`. The result is sent before the asker's own deadline, so that a nack
     /// arrives in time to say "I am healthy, the target is not".
-    pub(crate) fn handle_ping_req(&mut self, now: Instant, asker: &NodeId, seq: u64, target: &NodeId) {
-        if *target == self.own.node || self.leaving.is_some() {
-            return;
-        }
-        self.report_last_sign(now, asker, target);
-        if !self.view.is_live(target) {
+    pub(crate) fn help(&mut self, now: Instant, asker: &NodeId, seq: u64, target: &NodeId) {
+        if !self.shared.view.is_live(target) {
             reachable!(sites::NOBODY_TO_ASK);
             // The target is not alive as far as this node knows. Say so at once, so that the asker does not blame
             // itself.
-            return self.send(now, asker, DatagramKind::Nack, seq, None);
+            return self.gossip().send(now, asker, DatagramKind::Nack, seq, None);
         }
-        let timeout = self.probe_policy(now).timeout(target).min(self.config.probe_timeout.mul_f64(0.8));
+        let timeout = self.probe_policy(now).timeout(target).min(self.shared.config.probe_timeout.mul_f64(0.8));
         let stage = Stage::Helping { deadline: now + timeout, asker: asker.clone(), seq };
         self.open_round(now, target, stage, Cause::Helping);
     }
 
-    /// A helper says that the target has answered it.
-    pub(crate) fn handle_relayed(&mut self, now: Instant, seq: u64, helper: &NodeId) {
-        let Some(Round { stage: Stage::Indirect(indirect), target, started, .. }) = self.rounds.get_mut(seq) else {
-            return;
+    /// A helper says that the target has answered it. If that is believed, the round ends. Returns its target then, and
+    /// when it began.
+    pub(crate) fn note_relayed(&mut self, now: Instant, seq: u64, helper: &NodeId) -> Option<(NodeId, Instant)> {
+        let Some(Round { stage: Stage::Indirect(indirect), target, started, .. }) = self.state.rounds.get_mut(seq)
+        else {
+            return None;
         };
-        let (target, began, asked) = (target.clone(), *started, indirect.asked);
+        let target = target.clone();
+        let began = *started;
+        let asked = indirect.asked;
         if !indirect.silent.remove(helper) {
-            return;
+            return None;
         }
         // If the target is a suspect, this helper may be the only way for it to hear of that.
-        self.send_accusation(now, helper, &target);
-        let Some(known) = self.view.get_mut(&target) else { return };
-        let alone_until = known.ensure_contact().note_vouched(helper, began, self.config.budget.period());
+        self.gossip().send_accusation(now, helper, &target);
+        let known = self.shared.view.get_mut(&target)?;
+        let alone_until = known.ensure_contact().note_vouched(helper, began, self.shared.config.budget.period());
         if alone_until.is_none_or(|until| self.probe_policy(now).believes_one_helper(&target, asked, until)) {
             reachable!(sites::ANSWERED_THROUGH_ANOTHER);
-            self.rounds.remove(seq);
-            self.withdraw(now, &target);
-            self.view.get_mut(&target).into_iter().for_each(|known| known.ensure_contact().note_indirect_sign(now));
-            self.note_bad_path(now, &target, began);
-        } else if let Some(Round { stage: Stage::Indirect(indirect), .. }) = self.rounds.get(seq) {
+            self.state.rounds.remove(seq);
+            return Some((target, began));
+        }
+        if let Some(Round { stage: Stage::Indirect(indirect), .. }) = self.state.rounds.get(seq) {
             // Either the helper lies or the other answers were lost, so they get a second chance.
             for other in indirect.silent.clone() {
-                self.send(now, &other, DatagramKind::PingReq, seq, Some(&target));
+                self.gossip().send(now, &other, DatagramKind::PingReq, seq, Some(&target));
             }
-            self.send(now, &target, DatagramKind::Ping, seq, None);
+            self.gossip().send(now, &target, DatagramKind::Ping, seq, None);
         }
+        None
     }
 
     /// Others hear a member that this node is linked to but does not hear. If that happens a few times in a row, the
     /// path is at fault and not packet loss.
-    fn note_bad_path(&mut self, now: Instant, target: &NodeId, began: Instant) {
-        if !self.links.has(target) {
+    pub(crate) fn note_bad_path(&mut self, now: Instant, target: &NodeId, began: Instant) {
+        if !self.shared.links.has(target) {
             return;
         }
-        let Some(contact) = self.view.contact_mut(target) else { return };
+        let Some(contact) = self.shared.view.contact_mut(target) else { return };
         let since = *contact.bad_path_since.get_or_insert(began);
         if now.since(since) >= BAD_PATH_TIMEOUT {
             reachable!(sites::PATH_DIED);
             contact.bad_path_since = None;
-            self.outbox.emit(Output::Disconnect { node: target.clone() });
+            self.shared.outbox.emit(Output::Disconnect { node: target.clone() });
         } else {
-            self.plan.note_given_turn(now, target, BAD_PATH_RETRY);
+            self.shared.plan.note_given_turn(now, target, BAD_PATH_RETRY);
         }
     }
 }

@@ -115,7 +115,7 @@ impl<'a> Assessment<'a> {
         reports.sort_unstable();
         let (_, first) = *reports.first()?;
         let may_vote = |node: &&NodeId| self.suspicion.ended.contains_key(*node) || !self.has_seen_end_of(node);
-        let observers = Vec::from_iter(self.observers().iter().filter(may_vote));
+        let observers: Vec<_> = self.observers().iter().filter(may_vote).collect();
         if observers.len() == 1 || self.judge.config.has(Bug::OneKernelConvicts) {
             return Some(vec![first]);
         }
@@ -163,7 +163,8 @@ impl<'a> Assessment<'a> {
 
     /// A verdict waits for the latest sign of life that its votes may report, or does without the recent votes.
     fn voted_at(&self) -> Option<Instant> {
-        let (all, votes) = (self.case()?, &self.suspicion.votes);
+        let all = self.case()?;
+        let votes = &self.suspicion.votes;
         let reported = votes.values().map(VoteRecord::likely_silent_since).max()?;
         let bounded = votes.iter().map(|(accuser, vote)| self.bounded(vote.likely_silent_since(), accuser, vote));
         let believed = bounded.fold(self.known.last_sign(), Instant::max);
@@ -192,7 +193,7 @@ impl<'a> Assessment<'a> {
         let observers = view.len().min(config.observers).max(self.observers().len());
         let is_quorum = config.budget.has_quorum(&Case { observers, ..case });
         let first_sign = |vote: &VoteRecord| vote.likely_silent_since().min(vote.accuses_since);
-        let mut signs = Vec::from_iter(self.suspicion.votes.values().map(first_sign));
+        let mut signs: Vec<_> = self.suspicion.votes.values().map(first_sign).collect();
         signs.sort_unstable();
         let waited = signs.into_iter().nth_back(usize::from(is_quorum));
         self.deadline(&case).max(waited.map_or(Instant::ORIGIN, |sign| sign + self.pause_budget()))
@@ -208,8 +209,9 @@ impl<'a> Assessment<'a> {
 
     /// A node that hears nobody has one vote, which counts from the last member that it heard.
     fn alone_at(&self) -> Option<Instant> {
-        let (case, since) = (self.case()?, self.judge.isolation.last_heard());
-        let (last_sign, alone) = (case.last_sign.max(since), self.judge.config.go_on_alone);
+        let case = self.case()?;
+        let last_sign = case.last_sign.max(self.judge.isolation.last_heard());
+        let alone = self.judge.config.go_on_alone;
         Some(self.deadline(&Case { last_sign, explicit_votes: 1, impaired_observers: 0, alone, ..case }))
     }
 
@@ -324,7 +326,8 @@ impl<'a> Assessment<'a> {
     /// All evidence against the member, for events.
     pub(crate) fn evidence(&self) -> Evidence {
         let Judge { now, config, .. } = self.judge;
-        let (votes, contact) = (&self.suspicion.votes, self.known.contact());
+        let votes = &self.suspicion.votes;
+        let contact = self.known.contact();
         let own = votes.get(&self.judge.own.node);
         let last_sign = votes.values().map(VoteRecord::silent_since).fold(self.known.last_sign(), Instant::max);
         let needed = config.budget.votes().needed(self.observers().len().min(config.observers));

@@ -35,7 +35,8 @@ pub(crate) struct Page {
 impl Page {
     /// Lets `fill` add the entries of one bucket after the other. The first bucket with entries always fits.
     fn of(buckets: impl Iterator<Item = u8>, mut fill: impl FnMut(u8, &mut Vec<Entry>)) -> Self {
-        let (mut entries, mut len) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut len = 0;
         for bucket in buckets {
             let before = entries.len();
             fill(bucket, &mut entries);
@@ -81,7 +82,9 @@ impl Lists<'_> {
         let Records { own, view, isolation, .. } = self.records;
         let mut digest = view.digest().clone();
         digest.add(own);
-        isolation.unshared().filter_map(|node| view.claim(node)).for_each(|claim| digest.subtract(claim));
+        for claim in isolation.unshared().filter_map(|node| view.claim(node)) {
+            digest.subtract(claim);
+        }
         if self.config.has(Bug::RootsNeverMatch) {
             digest.add(own);
         }
@@ -111,7 +114,8 @@ impl Lists<'_> {
     /// here but not there.
     pub(crate) fn lacking_in(&self, theirs: &Claims, buckets: impl Iterator<Item = u8>) -> Page {
         let lacks = |claim: &Claim| theirs.get(&claim.node).is_none_or(|theirs| claim.supersedes(theirs));
-        let (own_bucket, mut forgotten) = (bucket_of(&self.records.own.node), self.forgotten_of(theirs.values()));
+        let own_bucket = bucket_of(&self.records.own.node);
+        let mut forgotten = self.forgotten_of(theirs.values());
         Page::of(buckets, |bucket, entries| {
             if bucket == own_bucket && lacks(self.records.own) {
                 entries.push(self.own_entry());
@@ -141,7 +145,9 @@ impl Lists<'_> {
         let mut page = self.page_of(ALL_BUCKETS);
         self.unproven.leave_out(&mut page.entries);
         let others = page.entries.iter_mut().filter(|entry| entry.update.claim.node != self.records.own.node);
-        others.filter(|entry| entry.update.claim.state == State::Alive).for_each(|entry| entry.update.proof = None);
+        for entry in others.filter(|entry| entry.update.claim.state == State::Alive) {
+            entry.update.proof = None;
+        }
         page
     }
 
@@ -151,7 +157,8 @@ impl Lists<'_> {
 
     /// The full entries of these members, as many as fit into one answer. The asking node requests the others again.
     pub(crate) fn full_entries(&self, nodes: &[NodeId]) -> Vec<Entry> {
-        let (mut entries, mut len) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut len = 0;
         for entry in nodes.iter().filter_map(|node| self.full_entry(node)) {
             len += entry.metadata.as_ref().map_or(0, Metadata::len);
             if len > BODIES_LEN_MAX && !entries.is_empty() {

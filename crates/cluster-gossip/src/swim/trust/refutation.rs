@@ -10,120 +10,115 @@ use std::net::SocketAddr;
 use cluster_sites::{always, reachable};
 use cluster_types::{Claim, EventKind, Incarnation, Instant, Life, NodeId, State};
 
+use super::Trust;
 use super::rivals::Search;
-use crate::broadcast::{News, Rank};
 use crate::planted::Bug;
 use crate::sites;
-use crate::swim::dissemination::pace::Urgency;
-use crate::swim::{Output, Swim};
+use crate::swim::output::Output;
 
-impl Swim {
+impl Trust<'_> {
+    /// Handles what `from` says about this node.
     pub(crate) fn handle_own_claim(&mut self, now: Instant, heard: &Claim, from: &NodeId) {
-        if self.leaving.is_some() || self.rivals.is_lost() {
+        if self.shared.leaving.is_some() || self.state.rivals.is_lost() {
             return;
         }
-        let is_accused = heard.state != State::Alive && !self.config.has(Bug::RefutesOnce);
+        let is_accused = heard.state != State::Alive && !self.shared.has_bug(Bug::RefutesOnce);
         if is_accused {
             // While nobody heard this node, nobody could correct its verdicts.
-            self.timers.sync_soon(now, &mut self.draws);
+            self.shared.timers.sync_soon(now, &mut self.shared.draws);
         }
-        if heard.incarnation < self.own.incarnation {
+        if heard.incarnation < self.shared.own.incarnation {
             // This was refuted, but its sender has not heard the refutation, which may have been lost on a path that
             // was cut.
             if is_accused {
-                self.corrections.schedule(from, &self.own.node);
+                self.gossip().correct_about_own(from);
             }
             return;
         }
-        let ahead = heard.incarnation > self.own.incarnation;
-        let of_this_life = heard.life == self.own.life;
+        let ahead = heard.incarnation > self.shared.own.incarnation;
+        let of_this_life = heard.life == self.shared.own.life;
         // With signatures, no member accepts an accusation that goes beyond its subject's own claim.
-        let far = ahead && self.seal.is_demanded() && matches!(heard.state, State::Suspect | State::Failed);
-        let too_far = of_this_life && (far || !heard.incarnation.is_plausible_accusation(self.own.incarnation));
+        let far = ahead && self.shared.seal.is_demanded() && matches!(heard.state, State::Suspect | State::Failed);
+        let too_far = of_this_life && (far || !heard.incarnation.is_plausible_accusation(self.shared.own.incarnation));
         // A node that followed a claim further than the others believe could no longer refute anything.
-        let unix_ms = self.wall_clock.latest_unix_ms(now);
-        let others_unix_ms = || self.wall_clock.others_unix_ms(now, self.clock_offset());
+        let unix_ms = self.shared.wall_clock.latest_unix_ms(now);
+        let others_unix_ms = || self.shared.wall_clock.others_unix_ms(now, self.shared.clock_offset());
         if too_far || (ahead && !heard.incarnation.is_plausible(others_unix_ms().min(unix_ms))) {
             // No higher incarnation can refute this. Its sender may believe it all the same, so it is sent this node's
             // own claim.
-            self.stats.implausible += 1;
-            self.corrections.schedule(from, &self.own.node);
+            self.shared.stats.implausible += 1;
+            self.gossip().correct_about_own(from);
             return;
         }
         match heard.state {
             // If it supersedes this node's own claim, it did not come from this node.
-            State::Alive if of_this_life && !ahead && !heard.supersedes(&self.own) => {}
+            State::Alive if of_this_life && !ahead && !heard.supersedes(&self.shared.own) => {}
             State::Alive if !of_this_life => self.hear_rival(now, heard),
             _ => self.refute(now, heard.incarnation),
         }
     }
 
     fn hear_rival(&mut self, now: Instant, heard: &Claim) {
-        if self.config.has(Bug::NameLostUnseen) && heard.life < self.own.life {
+        if self.shared.has_bug(Bug::NameLostUnseen) && heard.life < self.shared.own.life {
             return self.lose_name_to(heard.addr);
         }
         self.find_rival(now, heard.addr, false);
-        if self.rivals.may_refute(now) {
+        if self.state.rivals.may_refute(now) {
             self.refute(now, heard.incarnation);
         }
     }
 
-    /// Checks whether another process with this node's name runs at `addr`, as was reported. `yields` if members
-    /// reject this node because of that process, and none talks to it.
-    pub fn find_rival(&mut self, now: Instant, addr: SocketAddr, yields: bool) {
-        if addr == self.own.addr || self.rivals.is_lost() {
+    /// Has the driver look at `addr` for another process with this node's name, unless it has just done so.
+    pub(crate) fn find_rival(&mut self, now: Instant, addr: SocketAddr, yields: bool) {
+        if addr == self.shared.own.addr || self.state.rivals.is_lost() {
             return;
         }
-        match self.rivals.seek(now, addr, yields) {
-            Search::Begins => self.outbox.emit(Output::FindRival { addr }),
+        match self.state.rivals.seek(now, addr, yields) {
+            Search::Begins => self.shared.outbox.emit(Output::FindRival { addr }),
             Search::Running => {}
-            Search::OverLimit => self.stats.rivals_over_limit += 1,
+            Search::OverLimit => self.shared.stats.rivals_over_limit += 1,
         }
     }
 
-    /// Handles the result of [`Output::FindRival`]: the life and incarnation of the process that answered at `addr`
-    /// under this node's name. `None` if there was none, or no path to it. The driver must have checked the certificate
-    /// of that process itself.
-    pub fn handle_rival(&mut self, addr: SocketAddr, found: Option<(Life, Incarnation)>) {
-        let yields = self.rivals.yields_to(addr);
-        let Some((life, incarnation)) = found.filter(|(life, _)| *life != self.own.life) else { return };
-        if self.leaving.is_some() || self.rivals.is_lost() {
+    /// The driver has looked at `addr`. If the process there has the better right to the name, this node gives it up.
+    pub(crate) fn handle_rival(&mut self, addr: SocketAddr, found: Option<(Life, Incarnation)>) {
+        let yields = self.state.rivals.yields_to(addr);
+        let Some((life, incarnation)) = found.filter(|(life, _)| *life != self.shared.own.life) else { return };
+        if self.shared.leaving.is_some() || self.state.rivals.is_lost() {
             return;
         }
-        if self.rivals.note_found(life) {
+        if self.state.rivals.note_found(life) {
             reachable!(sites::NAME_CONFLICT);
-            self.outbox.emit(Output::Event(EventKind::Conflict {
-                node: self.own.node.clone(),
+            self.shared.outbox.emit(Output::Event(EventKind::Conflict {
+                node: self.shared.own.node.clone(),
                 incarnation,
                 addr,
                 reason: format!("another live process at {addr} has this node's name"),
             }));
         }
-        if yields || life < self.own.life {
+        if yields || life < self.shared.own.life {
             self.lose_name_to(addr);
         }
     }
 
     fn lose_name_to(&mut self, addr: SocketAddr) {
         reachable!(sites::NAME_LOST);
-        self.rivals.lose();
-        self.outbox.emit(Output::NameLost { addr });
+        self.state.rivals.lose();
+        self.shared.outbox.emit(Output::NameLost { addr });
     }
 
     /// Raises this node's incarnation above the one that was heard, and tells all members.
     fn refute(&mut self, now: Instant, heard: Incarnation) {
-        if self.config.has(Bug::SkipRefutation) {
+        if self.shared.has_bug(Bug::SkipRefutation) {
             return;
         }
-        self.own.incarnation = heard.next();
+        self.shared.own.incarnation = heard.next();
         reachable!(sites::REFUTED);
-        always!(sites::REFUTATION_IS_HIGHER, self.own.incarnation > heard);
-        tracing::debug!(incarnation = self.own.incarnation.get(), "refuting a report about this node");
-        self.stats.refuted += 1;
-        self.health.note_refuted_self();
-        self.publish_own();
-        self.queue.push(Rank::Membership, News::Claim(self.own.node.clone()));
-        self.pace.raise_urgency(Urgency::AllLinks);
-        self.pace.tick_by(now);
+        always!(sites::REFUTATION_IS_HIGHER, self.shared.own.incarnation > heard);
+        tracing::debug!(incarnation = self.shared.own.incarnation.get(), "refuting a report about this node");
+        self.shared.stats.refuted += 1;
+        self.shared.health.note_refuted_self();
+        self.shared.publish_own();
+        self.gossip().announce_refutation(now);
     }
 }

@@ -8,10 +8,10 @@
 use cluster_sites::reachable;
 use cluster_types::{Instant, NodeId};
 
-use crate::broadcast::{News, Rank, vote_transmissions};
+use super::Verdicts;
+use crate::broadcast::Rank;
 use crate::seal::Proof;
 use crate::sites;
-use crate::swim::Swim;
 use crate::swim::known::suspicion::VoteRecord;
 use crate::swim::shared::assessment::Assessment;
 use crate::wire::Vote;
@@ -19,31 +19,34 @@ use crate::wire::Vote;
 /// How many more votes are passed on than a verdict needs: gossip may miss a member.
 const SPARE_VOTES: usize = 1;
 
-impl Swim {
+impl Verdicts<'_> {
     /// `sender` has sent a copy of a vote, which is recorded. Passes the vote on unless the others can do without it.
     ///
     /// Every copy is judged anew, because its age is not signed: a liar must not make a late sign of life look old.
     fn relay_vote(&mut self, now: Instant, suspect: &NodeId, vote: &Vote, sender: &NodeId) {
-        if vote.ended || !self.view.claim(suspect).is_some_and(|claim| self.records(now).holds_vote(claim, vote)) {
+        if vote.ended
+            || !self.shared.view.claim(suspect).is_some_and(|claim| self.shared.records(now).holds_vote(claim, vote))
+        {
             return;
         }
-        if self.view.suspicion(suspect).is_some_and(|suspicion| suspicion.withheld.contains(&vote.accuser)) {
+        if self.shared.view.suspicion(suspect).is_some_and(|suspicion| suspicion.withheld.contains(&vote.accuser)) {
             let sign = now - vote.age - vote.silence;
-            let is_needless = |it: Assessment<'_>| it.relayed_suffice(self.seal.is_demanded(), SPARE_VOTES, Some(sign));
-            if self.assessment(now, suspect).is_some_and(is_needless) {
+            let is_needless =
+                |it: Assessment<'_>| it.relayed_suffice(self.shared.seal.is_demanded(), SPARE_VOTES, Some(sign));
+            if self.shared.assessment(now, suspect).is_some_and(is_needless) {
                 return reachable!(sites::VOTE_WITHHELD);
             }
             self.gossip_vote(Rank::Confirmation, suspect, &vote.accuser);
         }
-        let news = News::Vote { subject: suspect.clone(), accuser: vote.accuser.clone() };
-        self.queue.note_held(&news, sender, vote_transmissions(self.view.live()));
+        self.gossip().note_vote_held(suspect, &vote.accuser, sender);
     }
 
     /// Passes on withheld votes against a suspect if the others are no longer enough, because its observers have
     /// changed or have refuted their own suspicion.
-    pub(crate) fn release_withheld_votes(&mut self, now: Instant, suspect: &NodeId) {
-        while let Some(accuser) = self.view.suspicion(suspect).and_then(|held| held.withheld.first()).cloned()
-            && !self.assessment(now, suspect).is_some_and(|it| it.relayed_suffice(self.seal.is_demanded(), 0, None))
+    pub(super) fn release_withheld_votes(&mut self, now: Instant, suspect: &NodeId) {
+        let is_sealed = self.shared.seal.is_demanded();
+        while let Some(accuser) = self.shared.view.suspicion(suspect).and_then(|held| held.withheld.first()).cloned()
+            && !self.shared.assessment(now, suspect).is_some_and(|it| it.relayed_suffice(is_sealed, 0, None))
         {
             self.gossip_vote(Rank::Confirmation, suspect, &accuser);
         }
@@ -57,7 +60,7 @@ impl Swim {
         (vote, proof): (Vote, Option<Proof>),
         sender: &NodeId,
     ) {
-        if vote.accuser == self.own.node {
+        if vote.accuser == self.shared.own.node {
             return;
         }
         let record = VoteRecord::sent_by(sender, now, &vote, proof);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_types::{Claim, Instant, Member, NodeId, State};
 
-use crate::swim::Swim;
+use super::Verdicts;
 use crate::swim::known::records::Arrival;
 
 /// The member that reports a verdict.
@@ -29,15 +29,14 @@ pub(crate) fn is_reported_verdict(claim: &Claim, known: &Member) -> bool {
     claim.state == State::Failed && known.state().is_live() && known.claim.life == claim.life
 }
 
-impl Swim {
+impl Verdicts<'_> {
     /// `reporter` says that a member has failed. This node believes it unless the member refutes it in time.
     /// If nothing confirms the verdict, that time is much longer.
     pub(crate) fn handle_reported_verdict(&mut self, now: Instant, incoming: &Claim, reporter: Reporter<'_>) {
-        let (time, alone) = (reporter.time_to_refute, self.config.budget.total() * 6);
-        let has_confirming_vote = self
-            .assessment(now, &incoming.node)
-            .is_some_and(|it| it.confirms_report(reporter.node, reporter.time_to_refute));
-        let Some(known) = self.view.get_mut(&incoming.node) else { return };
+        let assessment = self.shared.assessment(now, &incoming.node);
+        let has_confirming_vote =
+            assessment.is_some_and(|it| it.confirms_report(reporter.node, reporter.time_to_refute));
+        let Some(known) = self.shared.view.get_mut(&incoming.node) else { return };
         let held = known.claim();
         if (held.state, held.life, held.incarnation) == (State::Suspect, incoming.life, incoming.incarnation) {
             let suspicion = &mut known.ensure_contact().suspicion;
@@ -45,14 +44,15 @@ impl Swim {
                 suspicion.reporters.push(reporter.node.clone());
             }
             let is_confirmed = has_confirming_vote || suspicion.reporters.len() >= 2;
-            let at = *suspicion.began.get_or_insert(now) + if is_confirmed { time } else { alone };
+            let wait = if is_confirmed { reporter.time_to_refute } else { self.shared.config.budget.total() * 6 };
+            let at = *suspicion.began.get_or_insert(now) + wait;
             suspicion.believed_at = Some(suspicion.believed_at.map_or(at, |known| known.min(at)));
             suspicion.judge_at = Instant::ORIGIN;
-            self.timers.judge_by(at);
-            self.timers.judge_soon(now);
+            self.shared.timers.judge_by(at);
+            self.shared.timers.judge_soon(now);
             if !is_confirmed {
                 // Another member may know more.
-                self.timers.sync_soon(now, &mut self.draws);
+                self.shared.timers.sync_soon(now, &mut self.shared.draws);
             }
         }
     }

@@ -7,11 +7,11 @@
 use cluster_sites::reachable;
 use cluster_types::{Instant, NodeId, State};
 
+use super::Verdicts;
 use crate::broadcast::Rank;
 use crate::sites;
-use crate::swim::Swim;
 
-impl Swim {
+impl Verdicts<'_> {
     /// Records an authenticated packet, which is a sign of life unless its sender is `deaf`.
     pub(crate) fn note_packet(&mut self, now: Instant, node: &NodeId, deaf: bool) {
         if !deaf {
@@ -19,36 +19,36 @@ impl Swim {
         }
         reachable!(sites::DEAF_MEMBER_HEARD);
         self.note_heard_from(now, node);
-        if let Some(known) = self.view.get_mut(node) {
-            known.ensure_contact().note_deaf(now - self.config.budget.period() * 2);
+        if let Some(known) = self.shared.view.get_mut(node) {
+            known.ensure_contact().note_deaf(now - self.shared.config.budget.period() * 2);
         }
     }
 
     /// Records an authenticated sign of life. It ends this node's open rounds about the member, and restarts the
     /// silence that this node's own accusation counts, here and wherever the accusation is known.
     pub(crate) fn note_sign(&mut self, now: Instant, node: &NodeId) {
-        let doubted = self.view.get(node).filter(|known| known.state() != State::Alive);
-        let is_back = doubted.is_some_and(|known| self.isolation.note_suspect_heard(now, now.since(known.last_sign())));
-        let life = self.links.life_of(node);
-        if life.is_none() || life == self.view.claim(node).map(|claim| claim.life) {
+        let doubted = self.shared.view.get(node).filter(|known| known.state() != State::Alive);
+        let is_back =
+            doubted.is_some_and(|known| self.shared.isolation.note_suspect_heard(now, now.since(known.last_sign())));
+        let life = self.shared.links.life_of(node);
+        if life.is_none() || life == self.shared.view.claim(node).map(|claim| claim.life) {
             self.withdraw(now, node);
         }
         self.note_heard_from(now, node);
-        if let Some(known) = self.view.get_mut(node) {
+        if let Some(known) = self.shared.view.get_mut(node) {
             let contact = known.ensure_contact();
             contact.note_sign(now);
-            if contact.suspicion.renew(&self.own.node, now) {
+            if contact.suspicion.renew(&self.shared.own.node, now) {
                 self.sign_accusation(node);
-                self.gossip_vote(Rank::Membership, node, &self.own.node.clone());
+                self.gossip_vote(Rank::Membership, node, &self.shared.own.node.clone());
             }
         }
-        if self.exits.cancel(node) {
-            self.stats.deaths_refuted += 1;
+        if self.shared.exits.cancel(node) {
+            self.shared.stats.deaths_refuted += 1;
         }
-        self.health.note_missed_nacks(self.silent_helpers.remove(node).unwrap_or(0));
-        self.close_rounds(now, node);
+        self.prober().close_rounds(now, node);
         if is_back {
-            self.view.suspects().clone().iter().for_each(|suspect| self.ask_to_probe(now, node, suspect));
+            self.prober().ask_to_probe_suspects(now, node);
         }
     }
 }

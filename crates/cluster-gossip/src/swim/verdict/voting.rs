@@ -7,16 +7,17 @@ use std::time::Duration;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Instant, NodeId, State};
 
-use crate::broadcast::{News, Rank};
+use super::Verdicts;
+use crate::broadcast::Rank;
 use crate::seal::statement_of_vote;
 use crate::sites;
 use crate::swim::dissemination::pace::Urgency;
 use crate::swim::known::suspicion::{Heard, Helpers, SignOfLife, VoteRecord};
+use crate::swim::output::Output;
 use crate::swim::shared::assessment::EXIT_VOTES_NEEDED;
-use crate::swim::{Output, Swim};
 use crate::wire::{DatagramKind, Update};
 
-impl Swim {
+impl Verdicts<'_> {
     /// Accuses `target`, which has not answered this node's probes since `unanswered_since`.
     pub(crate) fn accuse(&mut self, now: Instant, target: &NodeId, unanswered_since: Instant, helpers: Helpers) {
         self.cast_vote(now, target, unanswered_since, helpers, false);
@@ -24,7 +25,7 @@ impl Swim {
 
     /// As [`accuse`](Self::accuse). `ended` if there is more than silence: the kernel there says that the process has
     /// ended.
-    pub(crate) fn cast_vote(
+    pub(super) fn cast_vote(
         &mut self,
         now: Instant,
         target: &NodeId,
@@ -32,7 +33,7 @@ impl Swim {
         helpers: Helpers,
         ended: bool,
     ) {
-        let Some(known) = self.view.get(target) else {
+        let Some(known) = self.shared.view.get(target) else {
             return;
         };
         let before = Arc::clone(&known.member);
@@ -41,27 +42,27 @@ impl Swim {
         if !before.state().is_live() || silent_since > unanswered_since {
             return;
         }
-        let former = known.contact().and_then(|contact| contact.suspicion.votes.get(&self.own.node));
+        let former = known.contact().and_then(|contact| contact.suspicion.votes.get(&self.shared.own.node));
         let is_first = former.is_none();
         let first = former.map_or(unanswered_since, |record| record.unanswered_since().min(unanswered_since));
-        let sign = SignOfLife::own(self.own.life, silent_since);
+        let sign = SignOfLife::own(self.shared.own.life, silent_since);
         let record = VoteRecord { helpers, ended, ..VoteRecord::own(now, sign, silent_since, first) };
         // If no member at all was heard since, this node may be deaf. It is not if a kernel has answered it.
-        let quiet = !ended && self.isolation.last_heard() <= unanswered_since;
+        let quiet = !ended && self.shared.isolation.last_heard() <= unanswered_since;
         // What it has concluded alone takes more than a missing link to be shared.
-        let shares = self.isolation.is_unshared(target) && (ended || (!quiet && self.links.has(target)));
+        let shares = self.shared.isolation.is_unshared(target) && (ended || (!quiet && self.shared.links.has(target)));
         if before.state() == State::Alive {
             if quiet {
-                self.isolation.mark_unshared(target);
+                self.shared.isolation.mark_unshared(target);
             }
             let claim = Claim { state: State::Suspect, ..before.claim.clone() };
-            self.adopt(now, claim, Some(&before));
+            self.members().adopt(now, claim, Some(&before));
         }
-        let own = self.own.node.clone();
+        let own = self.shared.own.node.clone();
         self.enter_vote(now, target, own, record);
         self.sign_accusation(target);
         if before.state() == State::Alive {
-            self.publish(now, target);
+            self.members().publish(now, target);
         }
         if shares {
             self.share(now, target);
@@ -73,19 +74,19 @@ impl Swim {
         }
         if shares || (before.state() == State::Alive && !quiet) {
             // The suspect is told first, because only it can refute the accusation.
-            self.send(now, target, DatagramKind::Gossip, 0, None);
+            self.gossip().send(now, target, DatagramKind::Gossip, 0, None);
         }
     }
 
     /// Signs this node's own accusation, if it is not signed yet.
-    pub(crate) fn sign_accusation(&mut self, subject: &NodeId) {
-        let Some(known) = self.view.get(subject) else { return };
-        let own = &self.own.node;
+    pub(super) fn sign_accusation(&mut self, subject: &NodeId) {
+        let Some(known) = self.shared.view.get(subject) else { return };
+        let own = &self.shared.own.node;
         let vote = known.contact().and_then(|contact| contact.suspicion.vote_of(own, Instant::ORIGIN));
         let Some((vote, None)) = vote else { return };
-        let proof = self.seal.sign(&statement_of_vote(known.claim(), &vote));
+        let proof = self.shared.seal.sign(&statement_of_vote(known.claim(), &vote));
         if let Some(record) =
-            self.view.get_mut(subject).and_then(|known| known.ensure_contact().suspicion.votes.get_mut(own))
+            self.shared.view.get_mut(subject).and_then(|known| known.ensure_contact().suspicion.votes.get_mut(own))
         {
             record.proof = proof;
         }
@@ -94,7 +95,7 @@ impl Swim {
     /// Joins another node's suspicion, if a probe by this node on behalf of others has been unanswered since the last
     /// sign of life.
     pub(crate) fn confirm_suspicion(&mut self, now: Instant, subject: &NodeId) {
-        let missed = self.view.contact(subject).and_then(|contact| contact.missed_since);
+        let missed = self.shared.view.contact(subject).and_then(|contact| contact.missed_since);
         if let Some(missed_since) = missed {
             reachable!(sites::SECONDED);
             self.accuse(now, subject, missed_since, Helpers::default());
@@ -102,11 +103,11 @@ impl Swim {
     }
 
     /// A probe on behalf of another node was not answered.
-    pub(crate) fn note_missed(&mut self, now: Instant, target: &NodeId, since: Instant) {
-        if !self.plan.observers_of(target).contains(&self.own.node) {
+    pub(super) fn note_missed(&mut self, now: Instant, target: &NodeId, since: Instant) {
+        if !self.shared.plan.observers_of(target).contains(&self.shared.own.node) {
             return;
         }
-        let Some(known) = self.view.get_mut(target).filter(|known| known.last_sign() <= since) else { return };
+        let Some(known) = self.shared.view.get_mut(target).filter(|known| known.last_sign() <= since) else { return };
         known.ensure_contact().missed_since.get_or_insert(since);
         if known.state() == State::Suspect {
             self.confirm_suspicion(now, target);
@@ -115,120 +116,117 @@ impl Swim {
 
     /// `asker` may be about to declare `subject` failed. If this node knows a later sign of life, it tells it so with a
     /// vote, also if it has declared the subject failed itself.
-    pub(crate) fn report_last_sign(&mut self, now: Instant, asker: &NodeId, subject: &NodeId) {
-        let Some(sign) = self.assessment(now, subject).and_then(|it| it.sign_to_report()) else { return };
-        let own = self.own.node.clone();
-        if self.view.is_suspect(subject) {
-            if !self.view.has_vote(subject, &own) {
+    pub(super) fn report_last_sign(&mut self, now: Instant, asker: &NodeId, subject: &NodeId) {
+        let Some(sign) = self.shared.assessment(now, subject).and_then(|it| it.sign_to_report()) else { return };
+        let own = self.shared.own.node.clone();
+        if self.shared.view.is_suspect(subject) {
+            if !self.shared.view.has_vote(subject, &own) {
                 self.accuse(now, subject, now, Helpers::default());
             }
-        } else if let Some(contact) = self.view.contact_mut(subject) {
+        } else if let Some(contact) = self.shared.view.contact_mut(subject) {
             contact.suspicion.enter(
                 now,
                 own.clone(),
-                VoteRecord::own(now, SignOfLife::own(self.own.life, sign), sign, now),
+                VoteRecord::own(now, SignOfLife::own(self.shared.own.life, sign), sign, now),
             );
             self.sign_accusation(subject);
         }
-        let vote = self.records(now).vote_of(subject, &own);
-        if let Some((claim, (vote, proof))) = self.view.claim(subject).zip(vote) {
+        let vote = self.shared.records(now).vote_of(subject, &own);
+        if let Some((claim, (vote, proof))) = self.shared.view.claim(subject).zip(vote) {
             let claim = Claim { state: State::Suspect, ..claim.clone() };
-            self.send_update(now, asker, &Update { claim, vote: Some(vote), proof });
+            self.gossip().send_update(now, asker, &Update { claim, vote: Some(vote), proof });
         }
     }
 
-    pub(crate) fn enter_vote(&mut self, now: Instant, subject: &NodeId, accuser: NodeId, record: VoteRecord) {
+    pub(super) fn enter_vote(&mut self, now: Instant, subject: &NodeId, accuser: NodeId, record: VoteRecord) {
         let ended = record.ended;
-        let Some(known) = self.view.get_mut(subject) else {
+        let Some(known) = self.shared.view.get_mut(subject) else {
             return;
         };
-        let votes_max = self.config.observers * 2;
+        let votes_max = self.shared.config.observers * 2;
         let suspicion = &mut known.ensure_contact().suspicion;
-        let room = suspicion.votes.len() < votes_max || accuser == self.own.node;
+        let room = suspicion.votes.len() < votes_max || accuser == self.shared.own.node;
         if !room && !suspicion.accuses(&accuser) {
-            self.stats.votes_over_limit += 1;
+            self.shared.stats.votes_over_limit += 1;
             return;
         }
         let is_first = suspicion.votes.is_empty();
         let heard = suspicion.enter(now, accuser.clone(), record);
-        if heard == Heard::New && !is_first && !ended && accuser != self.own.node {
+        if heard == Heard::New && !is_first && !ended && accuser != self.shared.own.node {
             // Until `relay_vote` finds that the others need it.
             suspicion.withheld.insert(accuser.clone());
         }
-        sometimes!(sites::LATE_VOTE, heard == Heard::Known && accuser != self.own.node);
+        sometimes!(sites::LATE_VOTE, heard == Heard::Known && accuser != self.shared.own.node);
         if heard == Heard::Renewed {
             reachable!(sites::ACCUSER_HEARD_AGAIN);
         }
         if heard != Heard::Known {
             tracing::debug!(peer = %subject, by = %accuser, process_ended = ended, "member suspected");
-            self.timers.judge_soon(now);
+            self.shared.timers.judge_soon(now);
             if ended {
-                self.timers.judge_by(now);
+                self.shared.timers.judge_by(now);
                 self.gossip_exit(now, subject, &accuser);
-            } else if self.isolation.is_unshared(subject) {
+            } else if self.shared.isolation.is_unshared(subject) {
                 // This node may be deaf, so it keeps its vote to itself.
             } else if is_first || heard == Heard::Renewed {
                 self.gossip_vote(Rank::Membership, subject, &accuser);
-            } else if accuser == self.own.node {
+            } else if accuser == self.shared.own.node {
                 self.gossip_vote(Rank::Confirmation, subject, &accuser);
             }
         }
     }
 
     /// Gossips a vote, both at once and with the ticks.
-    pub(crate) fn gossip_vote(&mut self, rank: Rank, subject: &NodeId, accuser: &NodeId) {
-        if let Some(contact) = self.view.contact_mut(subject) {
+    pub(super) fn gossip_vote(&mut self, rank: Rank, subject: &NodeId, accuser: &NodeId) {
+        if let Some(contact) = self.shared.view.contact_mut(subject) {
             contact.suspicion.withheld.remove(accuser);
         }
-        let news = News::Vote { subject: subject.clone(), accuser: accuser.clone() };
-        self.queue.push(rank, news);
-        self.pace.raise_urgency(Urgency::Fanout);
+        self.gossip().queue_vote(rank, subject, accuser);
+        self.gossip().raise_urgency(Urgency::Fanout);
     }
 
     /// Asks the kernel of a member's machine whether the process is still there.
-    pub(crate) fn check_exit(&mut self, now: Instant, node: &NodeId, timeout: Duration) {
-        if self.config.lifelines && self.exits.begin(now, node, timeout) {
+    pub(super) fn check_exit(&mut self, now: Instant, node: &NodeId, timeout: Duration) {
+        if self.shared.config.lifelines && self.shared.exits.begin(now, node, timeout) {
             self.port_probe(node);
         }
     }
 
-    pub(crate) fn port_probe(&mut self, node: &NodeId) {
-        if let Some(claim) = self.view.claim(node) {
+    pub(super) fn port_probe(&mut self, node: &NodeId) {
+        if let Some(claim) = self.shared.view.claim(node) {
             let port_probe = Output::PortProbe { node: node.clone(), life: claim.life, addr: claim.addr };
-            self.outbox.emit(port_probe);
+            self.shared.outbox.emit(port_probe);
         }
     }
 
     /// Gossips a vote that cites a kernel. This node's own vote goes to all linked members, if this node is one of
     /// those that do this. The votes of others go to a few members, as far as they are needed.
     fn gossip_exit(&mut self, now: Instant, subject: &NodeId, accuser: &NodeId) {
-        let news = News::Vote { subject: subject.clone(), accuser: accuser.clone() };
-        let known = self.view.suspicion(subject).map_or(0, |suspicion| suspicion.ended.len());
-        self.queue.push(Rank::Membership, news);
-        let urgency = match *accuser == self.own.node {
-            true if self.assessment(now, subject).is_some_and(|it| it.announces_exit()) => Urgency::AllLinks,
+        let known = self.shared.view.suspicion(subject).map_or(0, |suspicion| suspicion.ended.len());
+        self.gossip().queue_vote(Rank::Membership, subject, accuser);
+        let urgency = match *accuser == self.shared.own.node {
+            true if self.shared.assessment(now, subject).is_some_and(|it| it.announces_exit()) => Urgency::AllLinks,
             // A single vote is sent with the next tick, and so are votes beyond those that a verdict needs.
             _ if known == EXIT_VOTES_NEEDED => Urgency::Repeat,
             _ => Urgency::NextTick,
         };
-        self.pace.raise_urgency(urgency);
-        self.pace.speed_up(now);
+        self.gossip().raise_urgency(urgency);
+        self.gossip().speed_up(now);
     }
 
     /// Makes what this node has concluded alone about a member a conclusion like any other.
-    pub(crate) fn share(&mut self, now: Instant, node: &NodeId) {
-        if !self.isolation.clear_unshared(node) || !self.view.is_suspect(node) {
+    pub(super) fn share(&mut self, now: Instant, node: &NodeId) {
+        if !self.shared.isolation.clear_unshared(node) || !self.shared.view.is_suspect(node) {
             return;
         }
-        self.plan.set_impaired(now, node, true);
-        self.timers.judge_soon(now);
-        let own = self.own.node.clone();
-        if self.view.has_vote(node, &own) {
+        self.shared.plan.set_impaired(now, node, true);
+        self.shared.timers.judge_soon(now);
+        let own = self.shared.own.node.clone();
+        if self.shared.view.has_vote(node, &own) {
             self.gossip_vote(Rank::Membership, node, &own);
         } else {
-            self.queue.push(Rank::Membership, News::Claim(node.clone()));
-            self.pace.raise_urgency(Urgency::Fanout);
+            self.gossip().announce(node.clone());
         }
-        self.probe_accused(now, node);
+        self.prober().probe_accused(now, node);
     }
 }
