@@ -8,11 +8,12 @@ use crate::shell::{output, run};
 
 /// The crates and arguments to build with. Crates that support another cryptography library are built with all features
 /// except that one: the validated library needs CMake and Go, and the suite `fips` tests it.
-const ALONE: [(&str, &[&str]); 28] = [
+const ALONE: [(&str, &[&str]); 29] = [
     ("cluster-sites", &["--all-features"]),
     ("cluster-types", &[]),
     ("cluster-failure", &[]),
     ("cluster-failure", &["--all-features"]),
+    ("cluster-lease", &[]),
     ("cluster-gossip", &[]),
     ("cluster-gossip", &["--all-features"]),
     ("cluster-identity", &[]),

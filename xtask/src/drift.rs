@@ -24,8 +24,15 @@ const WITH_SQLITE: [&str; 3] = [
 ];
 
 /// The crates whose first example must run in a project that has no other crate of ours.
-const USED_ALONE: [&str; 6] =
-    ["cluster-types", "cluster-failure", "cluster-gossip", "cluster-pool", "cluster-manager", "cluster-testkit"];
+const USED_ALONE: [&str; 7] = [
+    "cluster-types",
+    "cluster-failure",
+    "cluster-lease",
+    "cluster-gossip",
+    "cluster-pool",
+    "cluster-manager",
+    "cluster-testkit",
+];
 
 /// The test program that holds what the pages show excerpts of.
 const PROGRAMS: &str = "examples/guide/tests/programs";

@@ -121,7 +121,7 @@ fn systems(root: &Path) -> Outcome {
 fn symbols(root: &Path) -> Outcome {
     let agent = crate::target(root).join("release/cluster");
     for (features, expected) in [
-        ("cluster-manager/planted", &["cluster_failure", "cluster_gossip", "cluster_manager", "cluster_pool"][..]),
+        ("cluster-manager/planted", &["cluster_gossip", "cluster_lease", "cluster_manager", "cluster_pool"][..]),
         ("", &[]),
     ] {
         run(root, "cargo", &["build", "--release", "--quiet", "--package", "cluster-agent", "--features", features])?;

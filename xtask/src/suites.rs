@@ -48,7 +48,7 @@ impl Suite {
     /// The packages whose campaigns and full-size tests it runs.
     const fn packages(self) -> &'static [&'static str] {
         match self {
-            Self::Membership => &["cluster-failure", "cluster-manager", "cluster-sim", "cluster-testkit"],
+            Self::Membership => &["cluster-lease", "cluster-manager", "cluster-sim", "cluster-testkit"],
             Self::Links => &["cluster-grpc", "cluster-manager", "cluster-pool", "cluster-testkit", "systems"],
             Self::Durable => {
                 &["cluster-durable", "cluster-replicas", "cluster-shards", "counter", "durable-campaigns", "wallet"]

@@ -27,12 +27,9 @@ pub mod exit_check;
 pub mod gap;
 #[doc(hidden)]
 pub mod gate;
-pub mod lease;
 mod normal;
 #[doc(hidden)]
 pub mod phi;
-#[doc(hidden)]
-pub mod planted;
 #[doc(hidden)]
 pub mod rtt;
 #[doc(hidden)]

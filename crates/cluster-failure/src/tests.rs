@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_types::{Instant, Life, NodeId, Seed};
+use cluster_types::{Instant, Seed};
 
 use crate::breaker::Outcome;
-use crate::lease::{Lease, LeaseConfig, Record};
 use crate::{
     ArrivalWindow, Backoff, BackoffConfig, BreakerConfig, Case, ConfigError, DialGate, Electorate, ExitCheck,
     FailureDetector, FixedTimeout, Jitter, LocalHealth, PauseBudget, PhiAccrualDetector, PortProbe, RttEstimator,
@@ -113,13 +112,6 @@ const ROWS: &[Row] = &[
             assert_eq!(PauseBudget::lan().good_until(&circle, NOW).is_some(), e.size == 0);
         }
     }),
-    ("lease: now", |e| drive_alone(Record::default(), Instant::after_origin(e.span))),
-    ("lease: saved ceiling", |e| drive_alone(Record { ceiling: e.number, ..Record::default() }, NOW)),
-    ("LeaseConfig::new", |e| compete(|config| *config = LeaseConfig::new(e.span))),
-    ("lease: term", |e| compete(|config| config.term = e.span)),
-    ("lease: retry", |e| compete(|config| config.retry = e.span)),
-    ("lease: renewals", |e| compete(|config| config.renewals = e.number as u32)),
-    ("lease: drift_one_in", |e| compete(|config| config.drift_one_in = e.number as u32)),
 ];
 
 fn phi() -> PhiAccrualDetector {
@@ -132,53 +124,5 @@ fn detect(detector: Result<impl FailureDetector, ConfigError>) {
     for now in [Instant::ORIGIN, Instant::ORIGIN, NOW, NOW + SECOND, Instant::END, Instant::END] {
         assert!(detector.level(now).is_finite());
         detector.handle_beat(now);
-    }
-}
-
-/// Lets a sole voter campaign for a few terms, and then sets the clock to `last`.
-fn drive_alone(saved: Record, last: Instant) {
-    let mut lease = Lease::new("a".parse().unwrap(), Life::new(1, 1), LeaseConfig::new(SECOND), saved, NOW);
-    lease.set_roster("a".parse().unwrap());
-    lease.campaign("name".into(), false);
-    for now in (0..30).map(|tick| NOW + SECOND / 10 * tick).chain([last]) {
-        lease.handle_timeout(now);
-        while let Some(record) = lease.poll_save() {
-            lease.handle_saved(now, record);
-        }
-    }
-}
-
-/// Lets one voter, and then three, compete for a name for three terms.
-fn compete(change: impl FnOnce(&mut LeaseConfig)) {
-    let mut config = LeaseConfig::new(SECOND / 10);
-    change(&mut config);
-    let until = NOW + config.term.clamp(SECOND / 100, SECOND * 10 * 365 * 86_400) * 3;
-    for roster in ["a", "a,b,c"] {
-        let nodes: Vec<NodeId> = roster.split(',').map(|name| name.parse().unwrap()).collect();
-        let start = |node: &NodeId| Lease::new(node.clone(), Life::new(1, 1), config, Record::default(), NOW);
-        let mut leases: Vec<Lease> = nodes.iter().map(start).collect();
-        for lease in &mut leases {
-            lease.set_roster(roster.parse().unwrap());
-            lease.campaign("name".into(), false);
-        }
-        let mut now = NOW;
-        let ends = (0..50_000).any(|_| {
-            if let Some((from, (to, packet))) =
-                nodes.iter().zip(&mut leases).find_map(|(node, lease)| Some((node, lease.poll_packet()?)))
-            {
-                leases[nodes.binary_search(&to).unwrap()].handle_packet(now, from, packet);
-            } else if let Some((record, lease)) = leases.iter_mut().find_map(|lease| Some((lease.poll_save()?, lease)))
-            {
-                lease.handle_saved(now, record);
-            } else {
-                let lease = leases.iter_mut().min_by_key(|lease| lease.next_deadline()).unwrap();
-                now = now.max(lease.next_deadline()).min(until);
-                lease.handle_timeout(now);
-            }
-            assert!(leases.iter().filter_map(|lease| lease.term("name")).filter(|held| held.until > now).count() <= 1);
-            now == until
-        });
-        assert!(ends, "{roster} are still busy after {:?}", now.since(NOW));
-        leases.iter().for_each(|lease| _ = (lease.renewed_until(0), lease.renewed_until(u16::MAX)));
     }
 }

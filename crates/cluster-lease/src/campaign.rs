@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use cluster_types::{Instant, NodeId};
 
-use super::config::Retry;
-use super::message::{Claim, Name};
-use super::packet::Ticket;
+use crate::config::Retry;
+use crate::message::{Claim, Name};
+use crate::packet::Ticket;
 
 /// A term of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -21,12 +21,12 @@ pub struct Held {
     pub is_ending: bool,
     /// No earlier term of the name had a higher token than this. Just after a release it is usually that term's token.
     pub previous: u64,
-    /// The voters that renew it, one bit each; see [`Lease::renewed_until`](super::Lease::renewed_until).
+    /// The voters that renew it, one bit each; see [`Lease::renewed_until`](crate::Lease::renewed_until).
     pub backers: u16,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     #[default]
     Waiting,
     Claiming,
@@ -39,7 +39,7 @@ pub(super) enum Phase {
 
 /// Whether a caller wants to know who is in the way.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(super) enum Inquiry {
+pub(crate) enum Inquiry {
     #[default]
     None,
     Open,
@@ -48,74 +48,74 @@ pub(super) enum Inquiry {
 
 /// The refusals of a claim that the other voters may still grant.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(super) struct Refusals {
-    pub(super) voters: u16,
+pub(crate) struct Refusals {
+    pub(crate) voters: u16,
     /// Those of them that will say when their reason has ended.
-    pub(super) queued: u16,
-    pub(super) holder: Option<NodeId>,
+    pub(crate) queued: u16,
+    pub(crate) holder: Option<NodeId>,
     /// The claim waits for the other votes until then.
-    pub(super) until: Instant,
+    pub(crate) until: Instant,
 }
 
 /// The state of one name. Sets of voters have a bit for each, in the order of the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(super) struct Campaign {
-    pub(super) phase: Phase,
-    pub(super) token: u64,
+pub(crate) struct Campaign {
+    pub(crate) phase: Phase,
+    pub(crate) token: u64,
     /// Kept from the first claim until the name is won; 0 before and after.
-    pub(super) ticket: u64,
+    pub(crate) ticket: u64,
     /// Whether it goes before all other waiters.
-    pub(super) has_precedence: bool,
+    pub(crate) has_precedence: bool,
     /// The voters that were sent the present token.
-    pub(super) asked: u16,
-    pub(super) backers: u16,
+    pub(crate) asked: u16,
+    pub(crate) backers: u16,
     /// While it claims: each voter that has granted, with the highest earlier token that it has named.
-    pub(super) votes: BTreeMap<u16, u64>,
+    pub(crate) votes: BTreeMap<u16, u64>,
     /// A majority has granted the claim, which waits for the other votes until then.
-    pub(super) decide_at: Option<Instant>,
-    pub(super) refusals: Option<Refusals>,
+    pub(crate) decide_at: Option<Instant>,
+    pub(crate) refusals: Option<Refusals>,
     previous: u64,
     /// The voters that refused the last claim, and will say when that has changed.
-    pub(super) awaited: u16,
+    pub(crate) awaited: u16,
     /// When to claim again on the word of any other voter.
-    pub(super) backoff: Retry,
-    pub(super) inquiry: Inquiry,
+    pub(crate) backoff: Retry,
+    pub(crate) inquiry: Inquiry,
     /// It never changes, so all grants of a term agree on it.
-    pub(super) fast_failover: bool,
+    pub(crate) fast_failover: bool,
 }
 
 impl Campaign {
-    pub(super) fn new(fast_failover: bool) -> Self {
+    pub(crate) fn new(fast_failover: bool) -> Self {
         Self { fast_failover, ..Self::default() }
     }
 
-    pub(super) const fn is_held(&self) -> bool {
+    pub(crate) const fn is_held(&self) -> bool {
         matches!(self.phase, Phase::Holding { .. })
     }
 
     /// Whether it wants the votes that it lacks.
-    pub(super) const fn seeks_votes(&self) -> bool {
+    pub(crate) const fn seeks_votes(&self) -> bool {
         matches!(self.phase, Phase::Claiming | Phase::Holding { is_ending: false, .. })
     }
 
-    pub(super) fn held(&self, renewed_until: Instant) -> Option<Held> {
+    pub(crate) fn held(&self, renewed_until: Instant) -> Option<Held> {
         let Phase::Holding { until, is_ending } = self.phase else { return None };
         let Self { token, previous, backers, .. } = *self;
         Some(Held { token, until: until.max(renewed_until), is_ending, previous, backers })
     }
 
-    pub(super) fn claim(&self, name: &Name) -> Claim {
+    pub(crate) fn claim(&self, name: &Name) -> Claim {
         Claim { name: name.clone(), token: self.token, is_held: self.is_held() }
     }
 
-    pub(super) fn ticket(&self) -> Ticket {
+    pub(crate) fn ticket(&self) -> Ticket {
         // The lowest ticket goes first, and 0 stands for none.
         let number = if self.has_precedence { self.ticket.min(1) } else { self.ticket };
         Ticket { number, wants_holder: self.inquiry == Inquiry::Open, ..Ticket::default() }
     }
 
     /// These voters no longer renew the term. What they have promised so far stays.
-    pub(super) fn lose_backers(&mut self, voters: u16, renewed_until: Instant) {
+    pub(crate) fn lose_backers(&mut self, voters: u16, renewed_until: Instant) {
         if let Phase::Holding { until, .. } = &mut self.phase {
             *until = renewed_until.max(*until);
         }
@@ -123,21 +123,21 @@ impl Campaign {
     }
 
     /// Leaves the queues for a while.
-    pub(super) fn step_back(&mut self, now: Instant, pause: Duration) {
+    pub(crate) fn step_back(&mut self, now: Instant, pause: Duration) {
         self.ticket = 0;
         self.awaited = 0;
         self.backoff.put_off(now, pause, pause);
     }
 
     /// The earlier tokens that the backers among these voters have named, in ascending order.
-    pub(super) fn earlier_tokens(&self, voters: u16) -> Vec<u64> {
+    pub(crate) fn earlier_tokens(&self, voters: u16) -> Vec<u64> {
         let votes = self.votes.iter().filter(|(voter, _)| **voter & voters & self.backers != 0);
         let mut tokens = Vec::from_iter(votes.map(|(_, token)| *token));
         tokens.sort_unstable();
         tokens
     }
 
-    pub(super) fn win(&mut self, until: Instant, previous: u64) {
+    pub(crate) fn win(&mut self, until: Instant, previous: u64) {
         self.previous = previous;
         self.votes = BTreeMap::new();
         self.decide_at = None;

@@ -7,20 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_types::{Instant, Life, NodeId};
 
-use super::agenda::{Agenda, Changes};
-use super::campaign::{Campaign, Held, Inquiry, Phase, Refusals};
-use super::config::{LeaseConfig, Retry};
-use super::line::Line;
-use super::message::{Ack, Ask, Claim, Era, Name, Stamp, Vote};
-use super::packet::{Packet, Remark, Ticket};
-use super::part::Part;
-use super::quorum::Quorum;
+use crate::agenda::{Agenda, Changes};
+use crate::campaign::{Campaign, Held, Inquiry, Phase, Refusals};
+use crate::config::{LeaseConfig, Retry};
+use crate::line::Line;
+use crate::message::{Ack, Ask, Claim, Era, Name, Stamp, Vote};
+use crate::packet::{Packet, Remark, Ticket};
+use crate::part::Part;
+use crate::quorum::Quorum;
 
 const ALL: u16 = u16::MAX;
 
 /// What one node asks for and holds.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Candidate {
+pub(crate) struct Candidate {
     life: Life,
     config: LeaseConfig,
     quorum: Quorum,
@@ -46,7 +46,7 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    pub(super) fn new(life: Life, config: LeaseConfig) -> Self {
+    pub(crate) fn new(life: Life, config: LeaseConfig) -> Self {
         Self {
             life,
             config,
@@ -65,45 +65,45 @@ impl Candidate {
         }
     }
 
-    pub(super) const fn quorum(&self) -> &Quorum {
+    pub(crate) const fn quorum(&self) -> &Quorum {
         &self.quorum
     }
 
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.campaigns.is_empty()
     }
 
-    pub(super) fn campaign(&mut self, name: Name, fast_failover: bool) {
+    pub(crate) fn campaign(&mut self, name: Name, fast_failover: bool) {
         if !self.campaigns.contains_key(&name) {
             self.starts.set(&name, Instant::ORIGIN, ());
             self.campaigns.insert(name, Campaign::new(fast_failover));
         }
     }
 
-    pub(super) fn inquire(&mut self, name: &Name) {
+    pub(crate) fn inquire(&mut self, name: &Name) {
         if let Some(campaign) = self.campaigns.get_mut(name).filter(|campaign| !campaign.is_held()) {
             campaign.inquiry = Inquiry::Open;
             self.wake(name, ALL);
         }
     }
 
-    pub(super) fn set_precedence(&mut self, name: &Name, has_precedence: bool) {
+    pub(crate) fn set_precedence(&mut self, name: &Name, has_precedence: bool) {
         let Some(campaign) = self.campaigns.get_mut(name) else { return };
         if std::mem::replace(&mut campaign.has_precedence, has_precedence) != has_precedence && campaign.ticket != 0 {
             self.quorum.each(self.granting, |line| line.renew_ticket(name));
         }
     }
 
-    pub(super) fn has_precedence(&self, now: Instant, name: &Name) -> bool {
+    pub(crate) fn has_precedence(&self, now: Instant, name: &Name) -> bool {
         self.campaigns.get(name).is_some_and(|campaign| campaign.has_precedence && campaign.ticket != 0)
             && self.quorum.renewed_until(self.quorum.those(|line| line.has_answered(name))) > now
     }
 
-    pub(super) fn refused_for(&self, name: &str) -> Option<&NodeId> {
+    pub(crate) fn refused_for(&self, name: &str) -> Option<&NodeId> {
         if let Inquiry::Answered(holder) = &self.campaigns.get(name)?.inquiry { Some(holder) } else { None }
     }
 
-    pub(super) fn resign(&mut self, name: &str) {
+    pub(crate) fn resign(&mut self, name: &str) {
         if let Some(name) = self.campaigns.get_key_value(name).map(|(name, _)| name.clone()) {
             self.give_up(&name);
             self.campaigns.remove(&name);
@@ -111,7 +111,7 @@ impl Candidate {
         }
     }
 
-    pub(super) fn withdraw(&mut self, name: &str) {
+    pub(crate) fn withdraw(&mut self, name: &str) {
         // The tokens of other names are shown as soon as they are won, so they must rise even if nobody used them.
         if let Some(campaign) = self.campaigns.get_mut(name).filter(|it| it.is_held() && Part::of(name).is_some()) {
             campaign.phase = Phase::Claiming;
@@ -120,20 +120,20 @@ impl Candidate {
         self.resign(name);
     }
 
-    pub(super) fn term(&self, name: &str) -> Option<Held> {
+    pub(crate) fn term(&self, name: &str) -> Option<Held> {
         let campaign = self.campaigns.get(name)?;
         campaign.held(self.quorum.renewed_until(campaign.backers))
     }
 
-    pub(super) fn take_changes(&mut self) -> BTreeSet<Name> {
+    pub(crate) fn take_changes(&mut self) -> BTreeSet<Name> {
         self.changes.take(self.campaigns.keys())
     }
 
-    pub(super) fn ask_now(&mut self, voter: &NodeId) {
+    pub(crate) fn ask_now(&mut self, voter: &NodeId) {
         self.quorum.each(self.quorum.line(voter).map_or(0, |(bit, _)| bit), Line::ask_now);
     }
 
-    pub(super) fn set_leaves_out(&mut self, leaves_out: Option<u16>) {
+    pub(crate) fn set_leaves_out(&mut self, leaves_out: Option<u16>) {
         self.quorum.set_leaves_out(leaves_out, self.stamp);
     }
 
@@ -142,7 +142,7 @@ impl Candidate {
     }
 
     /// Follows the history. Nothing is carried from one era into the next.
-    pub(super) fn set_era(&mut self, era: Option<&Era>, is_open: bool) {
+    pub(crate) fn set_era(&mut self, era: Option<&Era>, is_open: bool) {
         if !Era::is_same(self.quorum.era(), era) || (self.is_open && !is_open) {
             self.set_leaves_out(None);
             self.names().iter().for_each(|name| self.wind_down(name));
@@ -198,7 +198,7 @@ impl Candidate {
     }
 
     /// Ends the terms that have lapsed. Comes before any answer, which must not revive them.
-    pub(super) fn expire(&mut self, now: Instant) {
+    pub(crate) fn expire(&mut self, now: Instant) {
         while let Some(name) = self.lapses.pop(now) {
             if let Some(held) = self.term(&name).filter(|held| held.until > now) {
                 self.lapses.set(&name, held.until, ());
@@ -233,7 +233,7 @@ impl Candidate {
         }
     }
 
-    pub(super) fn handle_free(&mut self, from: &NodeId, names: &[Name]) {
+    pub(crate) fn handle_free(&mut self, from: &NodeId, names: &[Name]) {
         let Some((voter, _)) = self.quorum.line(from) else { return };
         for name in names {
             if self.granting != 0 && self.campaigns.get(name).is_some_and(|campaign| !campaign.is_held()) {
@@ -244,7 +244,7 @@ impl Candidate {
         }
     }
 
-    pub(super) fn handle_ack(&mut self, now: Instant, from: &NodeId, ack: &Ack, remarks: &[Remark]) {
+    pub(crate) fn handle_ack(&mut self, now: Instant, from: &NodeId, ack: &Ack, remarks: &[Remark]) {
         let is_ours = ack.asker == self.life && ack.stamp <= self.stamp;
         let Some((voter, line)) = self.quorum.line(from).filter(|(_, line)| is_ours && !line.is_late(ack)) else {
             return;
@@ -359,7 +359,7 @@ impl Candidate {
     }
 
     /// Claims the names whose time has come, and returns when to look again.
-    pub(super) fn begin_claims(&mut self, now: Instant, floor: u64) -> Instant {
+    pub(crate) fn begin_claims(&mut self, now: Instant, floor: u64) -> Instant {
         self.floor = floor;
         self.follow_voters(now);
         // Without a majority they are dropped: all names are woken when it returns.
@@ -381,7 +381,7 @@ impl Candidate {
     }
 
     /// Passes the questions that are due to `send`, and returns when the next one is.
-    pub(super) fn ask(&mut self, now: Instant, mut send: impl FnMut(&NodeId, Packet)) -> Instant {
+    pub(crate) fn ask(&mut self, now: Instant, mut send: impl FnMut(&NodeId, Packet)) -> Instant {
         // At the end of the clock, the next question would always be due.
         let Some(era) = self.quorum.era().filter(|_| now < Instant::END).cloned() else { return Instant::END };
         let term = self.config.term;

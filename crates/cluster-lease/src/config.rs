@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use cluster_types::Instant;
 
-use super::roster::Roster;
 use crate::planted::Bug;
+use crate::roster::Roster;
 
 /// The shortest time between renewals: less would keep the driver busy.
 const RENEWAL_MIN: Duration = Duration::from_millis(1);
@@ -45,7 +45,7 @@ impl LeaseConfig {
     }
 
     /// The nearest settings with which a lease neither overflows, divides by zero nor repeats a step without a pause.
-    pub(super) fn bounded(self) -> Self {
+    pub(crate) fn bounded(self) -> Self {
         let term = self.term.clamp(RENEWAL_MIN, SPAN_MAX);
         let renewals_max = u32::try_from(term.as_nanos() / RENEWAL_MIN.as_nanos()).unwrap_or(u32::MAX);
         Self {
@@ -57,31 +57,31 @@ impl LeaseConfig {
         }
     }
 
-    pub(super) fn has(&self, bug: Bug) -> bool {
+    pub(crate) fn has(&self, bug: Bug) -> bool {
         bug.is(self.bug)
     }
 
-    pub(super) fn renewal(&self) -> Duration {
+    pub(crate) fn renewal(&self) -> Duration {
         self.term / self.renewals
     }
 
     /// How long a status or an answer says something about the present.
-    pub(super) fn freshness(&self) -> Duration {
+    pub(crate) fn freshness(&self) -> Duration {
         self.term / 2
     }
 
     /// How long a claim that has its majority, or a refusal, may wait for the other votes.
-    pub(super) fn straggler_wait(&self) -> Duration {
+    pub(crate) fn straggler_wait(&self) -> Duration {
         self.term / 64
     }
 
     /// How much of a grant its holder may count on.
-    pub(super) fn usable(&self, granted: Duration) -> Duration {
+    pub(crate) fn usable(&self, granted: Duration) -> Duration {
         if self.has(Bug::IgnoresDrift) { granted } else { granted - granted / self.drift_one_in }
     }
 
     /// Until when a majority of the roster lasts, given until when each of some voters does.
-    pub(super) fn majority_until(&self, roster: &Roster, each: impl Iterator<Item = Instant>) -> Instant {
+    pub(crate) fn majority_until(&self, roster: &Roster, each: impl Iterator<Item = Instant>) -> Instant {
         let mut each: Vec<Instant> = each.collect();
         each.sort_unstable_by(|a, b| b.cmp(a));
         let needed = roster.majority() - usize::from(self.has(Bug::MinorityElects));
@@ -91,14 +91,14 @@ impl LeaseConfig {
 
 /// When something is tried next. At first, at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub(super) struct Retry {
-    pub(super) at: Instant,
+pub(crate) struct Retry {
+    pub(crate) at: Instant,
     pause: Duration,
 }
 
 impl Retry {
     /// Waits twice as long as the last time, within these limits.
-    pub(super) fn put_off(&mut self, now: Instant, least: Duration, most: Duration) {
+    pub(crate) fn put_off(&mut self, now: Instant, least: Duration, most: Duration) {
         self.pause = (self.pause * 2).max(least).min(most);
         self.at = now + self.pause;
     }

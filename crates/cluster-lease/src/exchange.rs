@@ -4,26 +4,26 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use cluster_types::{Instant, Life, NodeId, Seed};
 
-use super::config::LeaseConfig;
-use super::history::History;
-use super::message::{Era, Record, Status};
-use super::packet::{Packet, Presence};
-use super::recovery::{Attempt, Recovery, RecoveryError};
-use super::roster::Roster;
-use super::voter::Voter;
+use crate::config::LeaseConfig;
+use crate::history::History;
+use crate::message::{Era, Record, Status};
+use crate::packet::{Packet, Presence};
+use crate::recovery::{Attempt, Recovery, RecoveryError};
+use crate::roster::Roster;
+use crate::voter::Voter;
 
 /// A node that does not vote keeps its sessions for this many durations after its last name, for the next one.
 const LINGER_TERMS: u32 = 10;
 
 /// The history, and the statuses that keep it the same on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct StatusExchange {
+pub(crate) struct StatusExchange {
     own: NodeId,
     life: Life,
     config: LeaseConfig,
-    pub(super) history: History,
+    pub(crate) history: History,
     /// The members that say that they vote, in whatever roster.
-    pub(super) announced: BTreeSet<NodeId>,
+    pub(crate) announced: BTreeSet<NodeId>,
     /// Until when this node asks for leases whatever its roster says.
     client_until: Instant,
     is_client: bool,
@@ -38,7 +38,7 @@ pub(super) struct StatusExchange {
 }
 
 impl StatusExchange {
-    pub(super) fn new(own: NodeId, life: Life, config: LeaseConfig, saved: Record, now: Instant) -> Self {
+    pub(crate) fn new(own: NodeId, life: Life, config: LeaseConfig, saved: Record, now: Instant) -> Self {
         Self {
             history: History::new(own.clone(), config, saved, now),
             own,
@@ -55,7 +55,7 @@ impl StatusExchange {
         }
     }
 
-    pub(super) fn note_client(&mut self, now: Instant, wants_names: bool) {
+    pub(crate) fn note_client(&mut self, now: Instant, wants_names: bool) {
         let linger_until = now + self.config.term * LINGER_TERMS;
         self.client_until = if wants_names { Instant::END } else { self.client_until.min(linger_until) };
         let is_client = now < self.client_until;
@@ -65,18 +65,18 @@ impl StatusExchange {
     }
 
     /// The era in which this node's candidate asks.
-    pub(super) fn asked_era(&self) -> Option<&Era> {
+    pub(crate) fn asked_era(&self) -> Option<&Era> {
         if self.is_client { self.history.era() } else { self.history.wish().and(self.history.own_era()) }
     }
 
     /// Whether this node talks of its own accord.
-    pub(super) fn takes_part(&self) -> bool {
+    pub(crate) fn takes_part(&self) -> bool {
         let history = &self.history;
         let has_roster = history.wish().is_some() || history.own_era().is_some() || history.pledge().is_some();
         has_roster || self.is_client || self.recovery.is_some()
     }
 
-    pub(super) fn peers(&self) -> BTreeSet<&NodeId> {
+    pub(crate) fn peers(&self) -> BTreeSet<&NodeId> {
         let rosters = self.history.rosters().chain(self.recovery.iter().map(|attempt| &attempt.order.roster));
         let pledged = self.history.pledges().map(|(_, roster)| roster);
         let voters = rosters.chain(pledged).flat_map(Roster::voters).chain(&self.announced);
@@ -88,14 +88,14 @@ impl StatusExchange {
         if self.recovery.is_some() || is_searching { self.peers() } else { self.history.unsettled(self.peers()) }
     }
 
-    pub(super) fn tell(&mut self, to: &NodeId, wants_reply: bool) {
+    pub(crate) fn tell(&mut self, to: &NodeId, wants_reply: bool) {
         if *to != self.own {
             self.owed.push((to.clone(), wants_reply));
         }
     }
 
     /// Returns whether the sender has entered another era.
-    pub(super) fn handle_status(&mut self, now: Instant, from: &NodeId, status: Status, presence: Presence) -> bool {
+    pub(crate) fn handle_status(&mut self, now: Instant, from: &NodeId, status: Status, presence: Presence) -> bool {
         let former = self.history.reports().last(from).and_then(|report| report.status.era.as_ref());
         let has_moved = !Era::is_same(former, status.era.as_ref());
         if status.wants_reply {
@@ -110,12 +110,12 @@ impl StatusExchange {
         has_moved
     }
 
-    pub(super) fn recover(&mut self, now: Instant, order: Option<Recovery>) {
+    pub(crate) fn recover(&mut self, now: Instant, order: Option<Recovery>) {
         self.recovery = order.map(|order| Attempt::new(now, &self.own, order));
         self.told = None;
     }
 
-    pub(super) fn poll_recovery(&mut self) -> Option<Result<(), RecoveryError>> {
+    pub(crate) fn poll_recovery(&mut self) -> Option<Result<(), RecoveryError>> {
         let is_saved = self.history.is_era_saved();
         self.recovery.take_if(|attempt| attempt.outcome.as_ref().is_some_and(|end| is_saved || end.is_err()))?.outcome
     }
@@ -131,7 +131,7 @@ impl StatusExchange {
     }
 
     /// Moves the history on. `has_quorum` says whether a majority grants to this node.
-    pub(super) fn decide(&mut self, now: Instant, voter: &mut Voter, has_quorum: bool) {
+    pub(crate) fn decide(&mut self, now: Instant, voter: &mut Voter, has_quorum: bool) {
         self.has_quorum = has_quorum;
         let (status, presence) = self.status(now, voter);
         self.history.handle_status(now, &self.own, status, presence);
@@ -156,7 +156,7 @@ impl StatusExchange {
     }
 
     /// Sends the statuses that are due, and returns when the next ones are.
-    pub(super) fn flush(&mut self, now: Instant, voter: &Voter, outbox: &mut VecDeque<(NodeId, Packet)>) -> Instant {
+    pub(crate) fn flush(&mut self, now: Instant, voter: &Voter, outbox: &mut VecDeque<(NodeId, Packet)>) -> Instant {
         let (status, presence) = self.status(now, voter);
         let is_news = self.told.replace(status.clone()) != self.told;
         // The others believe that only for as long as it is repeated.

@@ -6,18 +6,18 @@
 
 mod adoption;
 mod number;
-pub(super) mod reports;
+pub(crate) mod reports;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_types::{Instant, NodeId};
 
-use super::config::LeaseConfig;
-use super::message::{Era, Record, Status};
-use super::packet::Presence;
-use super::roster::Roster;
+use crate::config::LeaseConfig;
+use crate::message::{Era, Record, Status};
+use crate::packet::Presence;
 use crate::planted::Bug;
+use crate::roster::Roster;
 use adoption::Adoption;
 use reports::{Report, Reports};
 
@@ -47,7 +47,7 @@ pub enum Abstention {
 
 /// What one node knows about rosters.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct History {
+pub(crate) struct History {
     own: NodeId,
     config: LeaseConfig,
     started: Instant,
@@ -68,7 +68,7 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn new(own: NodeId, config: LeaseConfig, saved: Record, started: Instant) -> Self {
+    pub(crate) fn new(own: NodeId, config: LeaseConfig, saved: Record, started: Instant) -> Self {
         Self {
             own,
             config,
@@ -84,11 +84,11 @@ impl History {
         }
     }
 
-    pub(super) const fn wish(&self) -> Option<&Roster> {
+    pub(crate) const fn wish(&self) -> Option<&Roster> {
         self.wish.as_ref()
     }
 
-    pub(super) fn set_wish(&mut self, roster: Roster) {
+    pub(crate) fn set_wish(&mut self, roster: Roster) {
         if self.wish.replace(roster) != self.wish {
             // The others may have been given new rosters, too, and a pledge cannot be taken back.
             self.reports.outdate(Instant::END);
@@ -96,46 +96,46 @@ impl History {
     }
 
     /// The era of the record, if this node is one of its voters.
-    pub(super) fn own_era(&self) -> Option<&Era> {
+    pub(crate) fn own_era(&self) -> Option<&Era> {
         self.record.era.as_ref().filter(|era| era.roster.contains(&self.own))
     }
 
     /// The era in force, as far as this node knows.
-    pub(super) fn era(&self) -> Option<&Era> {
+    pub(crate) fn era(&self) -> Option<&Era> {
         self.own_era().or(self.observed.as_ref())
     }
 
-    pub(super) const fn pledge(&self) -> Option<&Roster> {
+    pub(crate) const fn pledge(&self) -> Option<&Roster> {
         self.record.pledge.as_ref()
     }
 
     /// The nodes that have pledged themselves to a successor of this era, this one included.
-    pub(super) fn pledges(&self) -> impl Iterator<Item = (&NodeId, &Roster)> {
+    pub(crate) fn pledges(&self) -> impl Iterator<Item = (&NodeId, &Roster)> {
         self.reports.all().filter_map(|(node, report)| {
             Some((node, report.pledge().filter(|_| Era::is_same(self.era(), report.status.era.as_ref()))?))
         })
     }
 
-    pub(super) const fn started(&self) -> Instant {
+    pub(crate) const fn started(&self) -> Instant {
         self.started
     }
 
-    pub(super) const fn reports(&self) -> &Reports {
+    pub(crate) const fn reports(&self) -> &Reports {
         &self.reports
     }
 
     /// Whether a roster that matters to this node names it.
-    pub(super) fn is_named(&self) -> bool {
+    pub(crate) fn is_named(&self) -> bool {
         self.rosters().any(|roster| roster.contains(&self.own))
     }
 
     /// When the grants of this node's former process must have ended.
-    pub(super) fn votes_from(&self) -> Instant {
+    pub(crate) fn votes_from(&self) -> Instant {
         let longest = self.era().map_or(self.config.term, |era| era.longest);
         self.started + if self.config.has(Bug::GrantsAfterRestart) { Duration::ZERO } else { longest }
     }
 
-    pub(super) fn abstention(&self, now: Instant) -> Option<Abstention> {
+    pub(crate) fn abstention(&self, now: Instant) -> Option<Abstention> {
         let reasons = [
             (now < self.votes_from(), Abstention::Starting(self.votes_from())),
             (!self.era().is_some_and(|era| era.roster.contains(&self.own)), Abstention::NoEra),
@@ -151,12 +151,12 @@ impl History {
         self.wish.is_some() && !self.is_confirmed && !self.config.has(Bug::TrustsLostRecord)
     }
 
-    pub(super) fn is_era_saved(&self) -> bool {
+    pub(crate) fn is_era_saved(&self) -> bool {
         Era::is_same(self.saved.era.as_ref(), self.record.era.as_ref())
     }
 
     /// Whether terms may begin and be renewed.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         match (self.own_era(), &self.observed) {
             (Some(_), _) => self.pledge().is_none() && self.rival().is_none(),
             (None, Some(era)) => {
@@ -167,7 +167,7 @@ impl History {
     }
 
     /// The highest token that may be granted.
-    pub(super) const fn ceiling(&self) -> u64 {
+    pub(crate) const fn ceiling(&self) -> u64 {
         self.saved.ceiling
     }
 
@@ -175,7 +175,7 @@ impl History {
     ///
     /// The next process begins at the ceiling, so with a full reserve each quick restart would push the tokens further
     /// ahead of the clock. The full one is taken shortly before the first vote, which then need not wait for the disk.
-    pub(super) fn reserve(&mut self, now: Instant, token: u64) {
+    pub(crate) fn reserve(&mut self, now: Instant, token: u64) {
         let is_starting = now + self.config.renewal() * 2 < self.votes_from();
         let reserved = if is_starting { TOKENS_RESERVED_AT_START } else { TOKENS_RESERVED };
         if self.record.era.is_some() && token.saturating_add(reserved / 2) > self.record.ceiling {
@@ -183,32 +183,32 @@ impl History {
         }
     }
 
-    pub(super) fn poll_save(&mut self) -> Option<Record> {
+    pub(crate) fn poll_save(&mut self) -> Option<Record> {
         let is_due = !self.is_saving && self.record != self.saved;
         self.is_saving |= is_due;
         is_due.then(|| self.record.clone())
     }
 
-    pub(super) fn handle_saved(&mut self, record: Record) {
+    pub(crate) fn handle_saved(&mut self, record: Record) {
         self.saved = record;
         self.is_saving = false;
         self.unsaved_since = None;
     }
 
     /// Starts to time the next write, if one is due.
-    pub(super) fn time_write(&mut self, now: Instant) {
+    pub(crate) fn time_write(&mut self, now: Instant) {
         if self.record != self.saved {
             self.unsaved_since.get_or_insert(now);
         }
     }
 
     /// Whether a write is overdue. That shows before a restarted voter is ready, whose start makes all voters write.
-    pub(super) fn cannot_write(&self, now: Instant) -> bool {
+    pub(crate) fn cannot_write(&self, now: Instant) -> bool {
         self.unsaved_since.is_some_and(|since| now.since(since) >= self.config.freshness()) && self.is_named()
     }
 
     /// This node's status, without its floor.
-    pub(super) fn status(&self, now: Instant, has_no_grants: bool) -> Status {
+    pub(crate) fn status(&self, now: Instant, has_no_grants: bool) -> Status {
         let is_pledged = self.saved.pledge.is_some();
         let has_no_grants = has_no_grants && (self.saved.era.is_none() || now >= self.votes_from());
         Status {
@@ -222,7 +222,7 @@ impl History {
         }
     }
 
-    pub(super) fn handle_status(&mut self, now: Instant, from: &NodeId, status: Status, presence: Presence) {
+    pub(crate) fn handle_status(&mut self, now: Instant, from: &NodeId, status: Status, presence: Presence) {
         let mut report = Report { status: Status { floor: 0, wants_reply: false, ..status }, presence, at: Some(now) };
         if let Some((era, theirs)) = self.record.era.as_mut().zip(report.status.era.as_mut())
             && Era::is_same(Some(era), Some(theirs))
@@ -234,12 +234,12 @@ impl History {
         self.reports.insert(from, report);
     }
 
-    pub(super) fn forget(&mut self, node: &NodeId) {
+    pub(crate) fn forget(&mut self, node: &NodeId) {
         self.reports.remove(node);
     }
 
     /// Adopts an era, pledges or begins an era, as far as the reports allow.
-    pub(super) fn decide(&mut self, now: Instant, has_quorum: bool) {
+    pub(crate) fn decide(&mut self, now: Instant, has_quorum: bool) {
         self.reports.outdate(now - self.config.freshness());
         let Self { started, own, config, wish, record, reports, .. } = &*self;
         let adoption = Adoption { now, started: *started, own, config, wish: wish.as_ref(), record, reports };
@@ -366,13 +366,13 @@ impl History {
     }
 
     /// Begins an era without the consent of the present one, in which no term may be left.
-    pub(super) fn force(&mut self, roster: &Roster) {
+    pub(crate) fn force(&mut self, roster: &Roster) {
         self.wish = Some(roster.clone());
         self.enter(self.new_era(roster, self.era().map(Era::number_after_recovery)));
     }
 
     /// Ends all terms by a change to the same roster.
-    pub(super) fn renew_era(&mut self) {
+    pub(crate) fn renew_era(&mut self) {
         if let Some(era) = self.own_era()
             && self.pledge().is_none()
         {
@@ -380,12 +380,12 @@ impl History {
         }
     }
 
-    pub(super) fn rosters(&self) -> impl Iterator<Item = &Roster> {
+    pub(crate) fn rosters(&self) -> impl Iterator<Item = &Roster> {
         [self.wish(), self.era().map(|era| &era.roster), self.pledge()].into_iter().flatten()
     }
 
     /// Those of `peers` with which this node has something to settle, and the nodes that disagree with it.
-    pub(super) fn unsettled<'a>(&'a self, mut peers: BTreeSet<&'a NodeId>) -> BTreeSet<&'a NodeId> {
+    pub(crate) fn unsettled<'a>(&'a self, mut peers: BTreeSet<&'a NodeId>) -> BTreeSet<&'a NodeId> {
         let is_given = |era: &&Era| self.wish().is_none_or(|wish| era.roster == *wish);
         if let Some(era) = self.era().filter(is_given).filter(|_| self.is_open() && self.strangers().next().is_none()) {
             let agrees = |peer: &NodeId, report: &Report| report.upholds(era) || !era.roster.contains(peer);
@@ -397,14 +397,14 @@ impl History {
     }
 
     /// The nodes that were given another roster than this one.
-    pub(super) fn differing(&self) -> impl Iterator<Item = (&NodeId, &Roster)> {
+    pub(crate) fn differing(&self) -> impl Iterator<Item = (&NodeId, &Roster)> {
         let others = self.reports.all().filter(|(node, report)| **node != self.own && !report.status.is_pledged);
         let wishes = others.filter_map(|(node, report)| Some((node, report.status.next.as_ref()?)));
         wishes.filter(|(_, theirs)| self.wish().is_some_and(|wish| wish != *theirs))
     }
 
     /// The voters of other rosters that this node's era is not known to have superseded.
-    pub(super) fn strangers(&self) -> impl Iterator<Item = (&NodeId, &Era)> {
+    pub(crate) fn strangers(&self) -> impl Iterator<Item = (&NodeId, &Era)> {
         let eras = self.reports.all().filter_map(|(node, report)| Some((node, report.status.era.as_ref()?)));
         let own = self.own_era();
         eras.filter(move |(node, theirs)| {
@@ -414,7 +414,7 @@ impl History {
     }
 
     /// A stranger to which this node gives way. If neither is stronger, both stop.
-    pub(super) fn rival(&self) -> Option<(&NodeId, &Era)> {
+    pub(crate) fn rival(&self) -> Option<(&NodeId, &Era)> {
         let own = self.own_era()?;
         self.strangers().find(|(_, era)| {
             let theirs = self.reports.strength(era);

@@ -2,7 +2,7 @@
 
 use cluster_types::NodeId;
 
-use super::message::{Name, Vote};
+use crate::message::{Name, Vote};
 
 /// One decision of a voter about a name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -36,16 +36,16 @@ pub enum Outcome {
 
 /// The decisions since the driver last asked. Nothing is kept for one that never does.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(super) struct Journal(Option<Vec<Decision>>);
+pub(crate) struct Journal(Option<Vec<Decision>>);
 
 impl Journal {
-    pub(super) fn note(&mut self, name: &Name, claimant: &NodeId, token: u64, outcome: Outcome) {
+    pub(crate) fn note(&mut self, name: &Name, claimant: &NodeId, token: u64, outcome: Outcome) {
         if let Some(decisions) = &mut self.0 {
             decisions.push(Decision { name: name.clone(), claimant: claimant.clone(), token, outcome });
         }
     }
 
-    pub(super) fn take(&mut self) -> Vec<Decision> {
+    pub(crate) fn take(&mut self) -> Vec<Decision> {
         self.0.replace(Vec::new()).unwrap_or_default()
     }
 }

@@ -1,92 +1,38 @@
-//! Leases on names, from a majority of a named roster: at most one process holds a name at any time, and each term has a
-//! higher token than those before it. No verdict about any node is involved.
-//!
-//! A voter grants a name to one process for a duration, counted from when the question arrived. The holder counts a
-//! little less, from when it asked, so it stops first (Gray and Cheriton, "Leases", SOSP 1989). Two majorities share a
-//! voter. A voter that starts waits until the grants that it has forgotten must have ended. `docs/dev/leases.md` has
-//! the whole argument.
+//! One process's lease, which joins its voter, its candidate and the exchange of rosters behind inputs and outputs.
 
-// The tests in `model.rs` check this code against that argument.
-
-mod agenda;
-mod campaign;
-mod candidate;
-mod config;
 mod dispatch;
-mod exchange;
-mod history;
-mod journal;
-mod line;
-mod message;
-#[cfg(test)]
-mod model;
-mod packet;
-mod page;
-mod part;
-mod quorum;
-mod recovery;
-mod roster;
-mod view;
-mod voter;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use cluster_types::{Instant, Life, NodeId};
 
-pub use campaign::Held;
-pub use config::LeaseConfig;
-pub use history::Abstention;
-pub use journal::{Decision, Outcome};
-pub use message::{Ack, Ask, Claim, Era, Name, Record, Stamp, Status, Vote};
-pub use packet::{Packet, Presence, Remark, Ticket};
-pub use part::Part;
-pub use recovery::{Recovery, RecoveryError};
-pub use roster::{Roster, RosterError};
-pub use view::View;
-
+use crate::campaign::Held;
+use crate::candidate::Candidate;
+use crate::config::LeaseConfig;
+use crate::exchange::StatusExchange;
+use crate::journal::{Decision, Outcome};
+use crate::message::{Name, Record};
+use crate::packet::Packet;
 use crate::planted::Bug;
-use candidate::Candidate;
-use exchange::StatusExchange;
-use voter::Voter;
-
-/// The most names for which one node may campaign.
-pub const NAMES_MAX: usize = 10_000;
-
-/// The longest name, in bytes.
-pub const NAME_LEN_MAX: usize = 128;
+use crate::recovery::{Recovery, RecoveryError};
+use crate::roster::Roster;
+use crate::view::View;
+use crate::voter::Voter;
 
 /// One process's part in the leases of its cluster: voter and candidate. It is silent until it is given a roster or is
 /// asked. The setters take effect with the next [`handle_timeout`](Self::handle_timeout), which they make due.
 ///
-/// ```
-/// use cluster_failure::lease::{Lease, LeaseConfig, Record};
-/// use cluster_failure::types::{Instant, Life};
-/// use std::time::Duration;
-///
-/// let (term, mut now) = (Duration::from_secs(5), Instant::START);
-/// let mut lease = Lease::new("a".parse()?, Life::new(1, 1), LeaseConfig::new(term), Record::default(), now);
-/// lease.set_roster("a".parse()?);
-/// lease.campaign("backup".into(), false);
-/// while lease.term("backup").is_none() {
-///     now = now.max(lease.next_deadline());
-///     lease.handle_timeout(now);
-///     while let Some(record) = lease.poll_save() {
-///         lease.handle_saved(now, record); // a driver writes it first
-///     }
-/// }
-/// assert!(now >= Instant::START + term, "its former process may have granted the name");
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
+/// The [crate's example](crate#example) drives one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lease {
-    own: NodeId,
+    pub(crate) own: NodeId,
     exchange: StatusExchange,
     voter: Voter,
     candidate: Candidate,
     /// Whether it campaigns even if it does not vote.
     is_client: bool,
     /// The voters that this node leaves out; `None` if it wants no standing.
-    leaves_out: Option<BTreeSet<NodeId>>,
+    pub(crate) leaves_out: Option<BTreeSet<NodeId>>,
     outbox: VecDeque<(NodeId, Packet)>,
     deadline: Instant,
 }
@@ -161,7 +107,7 @@ impl Lease {
         self.deadline = Instant::ORIGIN;
     }
 
-    /// As [`resign`](Self::resign), if nothing has ever relied on the present term. That of a [`Part`] then does not count
+    /// As [`resign`](Self::resign), if nothing has ever relied on the present term. That of a [`Part`](crate::Part) then does not count
     /// as [previous](Held::previous), and the next token need not be higher.
     pub fn withdraw(&mut self, name: &str) {
         self.candidate.withdraw(name);

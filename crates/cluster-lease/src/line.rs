@@ -6,11 +6,11 @@ use std::time::Duration;
 use cluster_types::limits::NAME_LEN_MAX as NODE_LEN_MAX;
 use cluster_types::{Instant, Life};
 
-use super::agenda::Agenda;
-use super::campaign::Campaign;
-use super::config::{LeaseConfig, Retry};
-use super::message::{Ack, Claim, Name, Stamp};
-use super::page::{PAGES_APART, Page};
+use crate::agenda::Agenda;
+use crate::campaign::Campaign;
+use crate::config::{LeaseConfig, Retry};
+use crate::message::{Ack, Claim, Name, Stamp};
+use crate::page::{PAGES_APART, Page};
 
 /// The most unconfirmed releases of one name that are repeated. With a claim of the longest name, they fit into a page.
 const RELEASES_PER_NAME_MAX: usize = 4;
@@ -19,7 +19,7 @@ type Releases = Agenda<Name, (Vec<Claim>, Retry)>;
 
 /// What a candidate knows of its session with a voter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(super) struct Line {
+pub(crate) struct Line {
     /// The voter's process, and the run of questions for which it keeps the grants.
     run: Option<(Life, Stamp)>,
     acked: Stamp,
@@ -43,54 +43,54 @@ pub(super) struct Line {
 }
 
 impl Line {
-    pub(super) const fn until(&self) -> Instant {
+    pub(crate) const fn until(&self) -> Instant {
         self.until
     }
 
     /// The voter's process that has granted last.
-    pub(super) fn life(&self) -> Option<Life> {
+    pub(crate) fn life(&self) -> Option<Life> {
         self.run.map(|(life, _)| life)
     }
 
-    pub(super) const fn reached_until(&self) -> Instant {
+    pub(crate) const fn reached_until(&self) -> Instant {
         self.reached_until
     }
 
-    pub(super) const fn voting_until(&self) -> Instant {
+    pub(crate) const fn voting_until(&self) -> Instant {
         self.voting_until
     }
 
     /// Until when the voter endorses this node, if it leaves out these voters.
-    pub(super) fn endorsed_until(&self, leaves_out: u16) -> Option<Instant> {
+    pub(crate) fn endorsed_until(&self, leaves_out: u16) -> Option<Instant> {
         self.endorsed.filter(|(allowed, _)| leaves_out & !allowed == 0).map(|(_, until)| until)
     }
 
     /// Stops relying on what the next question no longer asks for, and asks at once.
-    pub(super) fn narrow(&mut self, leaves_out: Option<u16>) {
+    pub(crate) fn narrow(&mut self, leaves_out: Option<u16>) {
         self.endorsed = self.endorsed.zip(leaves_out).map(|((allowed, until), out)| (allowed & out, until));
         self.refused = Retry::default();
         self.ask_now();
     }
 
-    pub(super) const fn ask_now(&mut self) {
+    pub(crate) const fn ask_now(&mut self) {
         self.renew_at = Instant::ORIGIN;
     }
 
-    pub(super) const fn begin_era(&mut self) {
+    pub(crate) const fn begin_era(&mut self) {
         self.voting_until = Instant::ORIGIN;
         self.ask_now();
     }
 
     /// Sends the claim of a name until it is [dropped](Self::drop_claim).
-    pub(super) fn claim(&mut self, name: &Name) {
+    pub(crate) fn claim(&mut self, name: &Name) {
         self.claims.set(name, Instant::ORIGIN, Retry::default());
     }
 
-    pub(super) fn drop_claim(&mut self, name: &Name) {
+    pub(crate) fn drop_claim(&mut self, name: &Name) {
         self.claims.remove(name);
     }
 
-    pub(super) fn release(&mut self, claim: Claim) {
+    pub(crate) fn release(&mut self, claim: Claim) {
         let name = claim.name.clone();
         let mut claims = Vec::from_iter(withdrawals(&self.releases, &name).cloned());
         claims.push(claim);
@@ -101,14 +101,14 @@ impl Line {
     }
 
     /// Sends the name's ticket, with a release of nothing. A voter keeps tickets only within a run.
-    pub(super) fn mention(&mut self, name: &Name) {
+    pub(crate) fn mention(&mut self, name: &Name) {
         if self.run.is_some() && self.releases.get(name).is_none() {
             self.release(Claim { name: name.clone(), token: 0, is_held: false });
         }
     }
 
     /// Sends the name's ticket again, even if a release is on its way with an older one.
-    pub(super) fn renew_ticket(&mut self, name: &Name) {
+    pub(crate) fn renew_ticket(&mut self, name: &Name) {
         match self.releases.get(name) {
             Some((claims, _)) => self.releases.set(name, Instant::ORIGIN, (claims.clone(), Retry::default())),
             None => self.mention(name),
@@ -116,24 +116,24 @@ impl Line {
     }
 
     /// Whether the voter has answered all that it was to be told about a name.
-    pub(super) fn has_answered(&self, name: &Name) -> bool {
+    pub(crate) fn has_answered(&self, name: &Name) -> bool {
         self.releases.get(name).is_none() && self.claims.get(name).is_none()
     }
 
     /// Whether the voter answers, and has not confirmed all releases yet.
-    pub(super) fn is_releasing(&self, now: Instant) -> bool {
+    pub(crate) fn is_releasing(&self, now: Instant) -> bool {
         self.until > now && self.releases.len() > 0
     }
 
     /// When the next question is due. A silent voter is sent no claims, so that releases cannot pile up for it.
-    pub(super) fn next_deadline(&self, now: Instant) -> Instant {
+    pub(crate) fn next_deadline(&self, now: Instant) -> Instant {
         let claims_at = if self.until > now { self.claims.next_deadline() } else { Instant::END };
         let releases_at = if self.reached_until > now { self.releases.next_deadline() } else { Instant::END };
         self.renew_at.min(claims_at).min(releases_at).max(self.page_at)
     }
 
     /// The releases and the claims of the next question.
-    pub(super) fn next_page(
+    pub(crate) fn next_page(
         &mut self,
         now: Instant,
         campaigns: &BTreeMap<Name, Campaign>,
@@ -169,16 +169,16 @@ impl Line {
         (releases, claims)
     }
 
-    pub(super) fn is_late(&self, ack: &Ack) -> bool {
+    pub(crate) fn is_late(&self, ack: &Ack) -> bool {
         ack.stamp <= self.acked
     }
 
     /// Whether the answer shows that the voter has dropped the earlier grants.
-    pub(super) fn is_new_run(&self, ack: &Ack) -> bool {
+    pub(crate) fn is_new_run(&self, ack: &Ack) -> bool {
         !ack.term.is_zero() && self.run != Some((ack.life, ack.run))
     }
 
-    pub(super) fn handle_ack(&mut self, now: Instant, ack: &Ack, config: &LeaseConfig) {
+    pub(crate) fn handle_ack(&mut self, now: Instant, ack: &Ack, config: &LeaseConfig) {
         self.acked = ack.stamp;
         self.reached_until = ack.stamp.at + config.term;
         self.voting_until = if ack.term.is_zero() { Instant::ORIGIN } else { ack.stamp.at + config.freshness() };
@@ -201,7 +201,7 @@ impl Line {
     }
 
     /// Takes the voter's answer to a question that left out what this node leaves out now.
-    pub(super) fn note_endorsement(&mut self, now: Instant, allowed: Option<u16>, config: &LeaseConfig) {
+    pub(crate) fn note_endorsement(&mut self, now: Instant, allowed: Option<u16>, config: &LeaseConfig) {
         match allowed {
             Some(allowed) => (self.endorsed, self.refused) = (Some((allowed, self.until)), Retry::default()),
             None => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_types::{Instant, Life, Seed};
 
-use super::roster::Roster;
+use crate::roster::Roster;
 
 /// What is led.
 pub type Name = Arc<str>;
@@ -70,7 +70,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    pub(super) fn next(self, now: Instant) -> Self {
+    pub(crate) fn next(self, now: Instant) -> Self {
         if now > self.at { Self { at: now, count: 0 } } else { Self { count: self.count + 1, ..self } }
     }
 }

@@ -1,6 +1,6 @@
-//! Checks the real [`Lease`](super::Lease) with stateright: every placement of a bounded number of faults between the
+//! Checks the real [`Lease`](crate::Lease) with stateright: every placement of a bounded number of faults between the
 //! waves of messages within a window of time. After the window the faults stay until all grants have expired, and then
-//! end. `cargo test --release -p cluster-failure full_size -- --ignored --nocapture` checks one fault more.
+//! end. `cargo test --release -p cluster-lease full_size -- --ignored --nocapture` checks one fault more.
 
 mod fleet;
 mod operators;
@@ -11,7 +11,7 @@ mod world;
 
 use stateright::{Checker, Model, Property};
 
-use super::Roster;
+use crate::Roster;
 use crate::planted::Bug;
 use outside_tools::{first_of, sized};
 use world::{Fault, Nodes, Setup, World};

@@ -2,7 +2,7 @@
 
 use cluster_types::{Life, NodeId};
 
-use super::message::{Ack, Ask, Name, Status};
+use crate::message::{Ack, Ask, Name, Status};
 
 /// What one node sends to another.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -28,7 +28,7 @@ pub struct Presence {
     pub has_quorum: bool,
     /// Whether a write of its record is overdue.
     pub cannot_write: bool,
-    /// Whether it has started too recently to vote, or [never will vote](super::LeaseConfig::cannot_vote).
+    /// Whether it has started too recently to vote, or [never will vote](crate::LeaseConfig::cannot_vote).
     pub is_starting: bool,
 }
 

@@ -9,22 +9,22 @@ const PAGE_LEN: usize = 990;
 const ITEM_LEN: usize = 22;
 
 /// The time after a full page, so that thousands of names do not crowd out the probes.
-pub(super) const PAGES_APART: Duration = Duration::from_millis(1);
+pub(crate) const PAGES_APART: Duration = Duration::from_millis(1);
 
 /// The room that is used in a datagram.
 #[derive(Debug, Default)]
-pub(super) struct Page {
+pub(crate) struct Page {
     len: usize,
 }
 
 impl Page {
     /// Makes room for an item with this much text, if there is any.
-    pub(super) const fn takes(&mut self, text_len: usize) -> bool {
+    pub(crate) const fn takes(&mut self, text_len: usize) -> bool {
         self.len += text_len + ITEM_LEN;
         !self.is_full()
     }
 
-    pub(super) const fn is_full(&self) -> bool {
+    pub(crate) const fn is_full(&self) -> bool {
         self.len > PAGE_LEN
     }
 }

@@ -1,7 +1,7 @@
 //! Names for the parts of a whole, such as shards. Two ways to divide one whole must never be held at the same time, or
 //! a key would have an owner in each.
 
-use super::message::Name;
+use crate::message::Name;
 
 /// A control character, which users' names cannot have.
 const SEPARATOR: char = '\u{1f}';
@@ -32,7 +32,7 @@ impl<'a> Part<'a> {
         Some(Self { group: fields.next()?, layout: fields.next()?.parse().ok()?, index: fields.next()?.parse().ok()? })
     }
 
-    pub(super) fn group_prefix(&self) -> String {
+    pub(crate) fn group_prefix(&self) -> String {
         format!("{SEPARATOR}{}{SEPARATOR}", self.group)
     }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use cluster_types::{Instant, NodeId};
 
-use super::config::LeaseConfig;
-use super::line::Line;
-use super::message::{Ack, Era, Stamp};
+use crate::config::LeaseConfig;
+use crate::line::Line;
+use crate::message::{Ack, Era, Stamp};
 
 /// Sets of voters have a bit for each, in the order of the roster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Quorum {
+pub(crate) struct Quorum {
     config: LeaseConfig,
     era: Option<Era>,
     lines: BTreeMap<NodeId, Line>,
@@ -21,16 +21,16 @@ pub(super) struct Quorum {
 }
 
 impl Quorum {
-    pub(super) fn new(config: LeaseConfig) -> Self {
+    pub(crate) fn new(config: LeaseConfig) -> Self {
         let leaves_out = (None, Stamp::default());
         Self { config, era: None, lines: BTreeMap::new(), leaves_out, endorsed: (Instant::ORIGIN, 0) }
     }
 
-    pub(super) const fn era(&self) -> Option<&Era> {
+    pub(crate) const fn era(&self) -> Option<&Era> {
         self.era.as_ref()
     }
 
-    pub(super) fn set_era(&mut self, era: Option<&Era>) {
+    pub(crate) fn set_era(&mut self, era: Option<&Era>) {
         if !Era::is_same(self.era(), era) {
             let mut former = std::mem::take(&mut self.lines);
             for voter in era.iter().flat_map(|era| era.roster.voters()) {
@@ -42,23 +42,23 @@ impl Quorum {
         self.era = era.cloned();
     }
 
-    pub(super) fn lines(&self) -> impl Iterator<Item = (u16, &NodeId, &Line)> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = (u16, &NodeId, &Line)> {
         self.lines.iter().enumerate().map(|(index, (voter, line))| (1 << index, voter, line))
     }
 
-    pub(super) fn lines_mut(&mut self) -> impl Iterator<Item = (u16, &NodeId, &mut Line)> {
+    pub(crate) fn lines_mut(&mut self) -> impl Iterator<Item = (u16, &NodeId, &mut Line)> {
         self.lines.iter_mut().enumerate().map(|(index, (voter, line))| (1 << index, voter, line))
     }
 
-    pub(super) fn line(&self, voter: &NodeId) -> Option<(u16, &Line)> {
+    pub(crate) fn line(&self, voter: &NodeId) -> Option<(u16, &Line)> {
         self.lines().find(|(_, each, _)| *each == voter).map(|(bit, _, line)| (bit, line))
     }
 
-    pub(super) fn each(&mut self, voters: u16, change: impl FnMut(&mut Line)) {
+    pub(crate) fn each(&mut self, voters: u16, change: impl FnMut(&mut Line)) {
         self.lines_mut().filter(|(bit, ..)| voters & bit != 0).map(|(.., line)| line).for_each(change);
     }
 
-    pub(super) fn those(&self, holds: impl Fn(&Line) -> bool) -> u16 {
+    pub(crate) fn those(&self, holds: impl Fn(&Line) -> bool) -> u16 {
         self.lines().filter(|(.., line)| holds(line)).map(|(bit, ..)| bit).sum()
     }
 
@@ -68,20 +68,20 @@ impl Quorum {
     }
 
     /// Until when enough of these voters keep their grants.
-    pub(super) fn renewed_until(&self, backers: u16) -> Instant {
+    pub(crate) fn renewed_until(&self, backers: u16) -> Instant {
         self.majority_until(|bit, line| (backers & bit != 0).then(|| line.until()))
     }
 
-    pub(super) fn is_voting(&self, now: Instant) -> bool {
+    pub(crate) fn is_voting(&self, now: Instant) -> bool {
         self.majority_until(|_, line| Some(line.voting_until())) > now
     }
 
-    pub(super) const fn leaves_out(&self) -> Option<u16> {
+    pub(crate) const fn leaves_out(&self) -> Option<u16> {
         self.leaves_out.0
     }
 
     /// `last` is the stamp of the last question.
-    pub(super) fn set_leaves_out(&mut self, leaves_out: Option<u16>, last: Stamp) {
+    pub(crate) fn set_leaves_out(&mut self, leaves_out: Option<u16>, last: Stamp) {
         if self.leaves_out.0 != leaves_out {
             self.leaves_out = (leaves_out, last);
             self.lines.values_mut().for_each(|line| line.narrow(leaves_out));
@@ -90,11 +90,11 @@ impl Quorum {
     }
 
     /// Until when a majority endorses this node with all that it leaves out, and the epoch of that.
-    pub(super) fn standing(&self) -> (Instant, u64) {
+    pub(crate) fn standing(&self) -> (Instant, u64) {
         (self.majority_until(|_, line| line.endorsed_until(self.leaves_out.0?)), self.endorsed.1)
     }
 
-    pub(super) fn handle_ack(&mut self, now: Instant, from: &NodeId, ack: &Ack) {
+    pub(crate) fn handle_ack(&mut self, now: Instant, from: &NodeId, ack: &Ack) {
         let Some(line) = self.lines.get_mut(from) else { return };
         line.handle_ack(now, ack, &self.config);
         if let (Some(leaves_out), since) = self.leaves_out

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use cluster_types::{Blame, Blamed, Instant, NodeId};
 
-use super::config::LeaseConfig;
-use super::history::History;
-use super::history::reports::Report;
-use super::message::Era;
-use super::roster::Roster;
+use crate::config::LeaseConfig;
+use crate::history::History;
+use crate::history::reports::Report;
+use crate::message::Era;
+use crate::roster::Roster;
 
 /// Leaves room for tokens to rise below 2^53.
 const FLOOR_MAX: u64 = 8_000_000_000_000_000;
 
-/// An operator's order to bring a roster into force; see [`Lease::recover`](super::Lease::recover).
+/// An operator's order to bring a roster into force; see [`Lease::recover`](crate::Lease::recover).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Recovery {
@@ -80,16 +80,16 @@ impl Blamed for RecoveryError {
 
 /// A recovery that is under way, or whose outcome has not been read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Attempt {
-    pub(super) order: Recovery,
+pub(crate) struct Attempt {
+    pub(crate) order: Recovery,
     began: Instant,
     /// The era that has been without a majority, and when its last term must have ended.
     wait: Option<(Option<Era>, Instant)>,
-    pub(super) outcome: Option<Result<(), RecoveryError>>,
+    pub(crate) outcome: Option<Result<(), RecoveryError>>,
 }
 
 impl Attempt {
-    pub(super) fn new(now: Instant, own: &NodeId, order: Recovery) -> Self {
+    pub(crate) fn new(now: Instant, own: &NodeId, order: Recovery) -> Self {
         let error = match order.token_floor {
             Some(floor) if floor > FLOOR_MAX => Some(RecoveryError::Floor(floor)),
             _ => (!order.roster.contains(own)).then(|| RecoveryError::NotAVoter(own.clone())),
@@ -98,7 +98,7 @@ impl Attempt {
     }
 
     /// Returns whether a new era has been set going just now.
-    pub(super) fn step(&mut self, now: Instant, history: &mut History, config: &LeaseConfig) -> bool {
+    pub(crate) fn step(&mut self, now: Instant, history: &mut History, config: &LeaseConfig) -> bool {
         match self.check(history) {
             _ if self.outcome.is_some() => return false,
             Ok(()) => {

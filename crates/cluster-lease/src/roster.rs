@@ -19,7 +19,7 @@ const QUOTED_MAX: usize = 128;
 /// The names of the nodes that vote on leases. Their order does not matter. Cheap to clone.
 ///
 /// ```
-/// use cluster_failure::lease::{Roster, RosterError};
+/// use cluster_lease::{Roster, RosterError};
 ///
 /// let roster: Roster = "db-2,db-1,db-3".parse()?;
 /// assert_eq!(roster, Roster::new(["db-1", "db-2", "db-3"])?);
@@ -104,7 +104,7 @@ impl Roster {
     }
 
     /// The voters for which `is_in` holds, one bit each.
-    pub(super) fn bits(&self, is_in: impl Fn(&NodeId) -> bool) -> u16 {
+    pub(crate) fn bits(&self, is_in: impl Fn(&NodeId) -> bool) -> u16 {
         self.0.iter().enumerate().fold(0, |bits, (place, voter)| bits | u16::from(is_in(voter)) << place)
     }
 }

@@ -2,13 +2,13 @@
 
 use cluster_types::{Instant, NodeId};
 
-use super::exchange::StatusExchange;
-use super::history::Abstention;
-use super::message::Era;
-use super::quorum::Quorum;
-use super::roster::Roster;
+use crate::exchange::StatusExchange;
+use crate::history::Abstention;
+use crate::message::Era;
+use crate::quorum::Quorum;
+use crate::roster::Roster;
 
-/// The state of a [`Lease`](super::Lease)'s voters and rosters.
+/// The state of a [`Lease`](crate::Lease)'s voters and rosters.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     exchange: &'a StatusExchange,
@@ -16,7 +16,7 @@ pub struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    pub(super) const fn new(exchange: &'a StatusExchange, quorum: &'a Quorum) -> Self {
+    pub(crate) const fn new(exchange: &'a StatusExchange, quorum: &'a Quorum) -> Self {
         Self { exchange, quorum }
     }
 

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use cluster_types::{Instant, Life, NodeId};
 
-use super::NAMES_MAX;
-use super::agenda::{Agenda, Changes};
-use super::config::LeaseConfig;
-use super::journal::{Journal, Outcome};
-use super::message::{Ack, Ask, Claim, Name, Stamp, Vote};
-use super::packet::{Packet, Remark, Ticket};
-use super::part::Part;
+use crate::agenda::{Agenda, Changes};
+use crate::config::LeaseConfig;
+use crate::journal::{Journal, Outcome};
+use crate::limits::NAMES_MAX;
+use crate::message::{Ack, Ask, Claim, Name, Stamp, Vote};
+use crate::packet::{Packet, Remark, Ticket};
+use crate::part::Part;
 use crate::planted::Bug;
 use endorsements::{Endorsement, Endorsements};
 use floors::Floors;
@@ -37,7 +37,7 @@ type Process = (NodeId, Life);
 
 /// What a voter has promised.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Voter {
+pub(crate) struct Voter {
     life: Life,
     config: LeaseConfig,
     sessions: BTreeMap<Process, Session>,
@@ -45,10 +45,10 @@ pub(super) struct Voter {
     expiries: Agenda<Process>,
     endorsements: Endorsements,
     grants: BTreeMap<Name, Grant>,
-    pub(super) floors: Floors,
+    pub(crate) floors: Floors,
     queues: Queues,
     changes: Changes,
-    pub(super) journal: Journal,
+    pub(crate) journal: Journal,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -72,16 +72,16 @@ struct Grant {
 
 /// What the voter may grant to one asker now.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     /// Zero if nothing.
-    pub(super) term: Duration,
-    pub(super) ceiling: u64,
+    pub(crate) term: Duration,
+    pub(crate) ceiling: u64,
     /// The asker's bit in the roster; 0 if it does not vote.
-    pub(super) bit: u16,
+    pub(crate) bit: u16,
 }
 
 impl Voter {
-    pub(super) fn new(life: Life, config: LeaseConfig) -> Self {
+    pub(crate) fn new(life: Life, config: LeaseConfig) -> Self {
         Self {
             life,
             config,
@@ -96,38 +96,38 @@ impl Voter {
         }
     }
 
-    pub(super) fn has_no_grants(&self) -> bool {
+    pub(crate) fn has_no_grants(&self) -> bool {
         self.grants.is_empty() && self.endorsements.is_empty()
     }
 
     /// The node and the token of a grant whose term is known to have begun.
-    pub(super) fn leader_of(&self, name: &str) -> Option<(&NodeId, u64)> {
+    pub(crate) fn leader_of(&self, name: &str) -> Option<(&NodeId, u64)> {
         self.grants.get(name).filter(|grant| grant.is_held).map(|grant| (&grant.holder.0, grant.token))
     }
 
-    pub(super) fn leaders(&self) -> impl Iterator<Item = (&Name, &NodeId, u64)> {
+    pub(crate) fn leaders(&self) -> impl Iterator<Item = (&Name, &NodeId, u64)> {
         self.grants.iter().filter(|(_, grant)| grant.is_held).map(|(name, grant)| (name, &grant.holder.0, grant.token))
     }
 
-    pub(super) fn take_changes(&mut self) -> BTreeSet<Name> {
+    pub(crate) fn take_changes(&mut self) -> BTreeSet<Name> {
         self.changes.take(self.grants.keys())
     }
 
     /// The nodes whose sessions last.
-    pub(super) fn askers(&self) -> impl Iterator<Item = &NodeId> {
+    pub(crate) fn askers(&self) -> impl Iterator<Item = &NodeId> {
         self.sessions.iter().filter(|(_, session)| session.until.is_some()).map(|((node, _), _)| node)
     }
 
-    pub(super) fn next_deadline(&self) -> Instant {
+    pub(crate) fn next_deadline(&self) -> Instant {
         self.expiries.next_deadline().min(self.endorsements.next_deadline()).min(self.queues.next_deadline())
     }
 
-    pub(super) fn poll_notices(&mut self, now: Instant) -> Option<(NodeId, Packet)> {
+    pub(crate) fn poll_notices(&mut self, now: Instant) -> Option<(NodeId, Packet)> {
         self.queues.poll_notices(now).map(|(to, names)| (to, Packet::Free(names)))
     }
 
     /// Ends what was not renewed in time.
-    pub(super) fn expire(&mut self, now: Instant) {
+    pub(crate) fn expire(&mut self, now: Instant) {
         self.endorsements.expire(now);
         while let Some(process) = self.expiries.pop(now) {
             if let Some(until) = self.sessions.get(&process).and_then(|session| session.until) {
@@ -140,7 +140,7 @@ impl Voter {
         self.queues.expire(now);
     }
 
-    pub(super) fn end_session(&mut self, now: Instant, process: &Process, outcome: Outcome) {
+    pub(crate) fn end_session(&mut self, now: Instant, process: &Process, outcome: Outcome) {
         let Some(session) = self.sessions.get_mut(process) else { return };
         session.until = None;
         session.run = None;
@@ -153,7 +153,7 @@ impl Voter {
     }
 
     /// Ends the grants for which a process has chosen fast failover. Its other grants and its endorsement stay.
-    pub(super) fn end_fast_grants(&mut self, now: Instant, process: &Process) {
+    pub(crate) fn end_fast_grants(&mut self, now: Instant, process: &Process) {
         let Some(session) = self.sessions.get_mut(process) else { return };
         let is_fast = |name: &&Name| self.grants.get(*name).is_some_and(|grant| grant.fast_failover);
         let names = Vec::from_iter(session.names.iter().filter(is_fast).cloned());
@@ -168,12 +168,12 @@ impl Voter {
     }
 
     /// Lets others go before a process that seems to be gone.
-    pub(super) fn skip(&mut self, now: Instant, process: &Process) {
+    pub(crate) fn skip(&mut self, now: Instant, process: &Process) {
         self.queues.skip(now, process).iter().for_each(|name| self.offer(now, name));
     }
 
     /// Answers a question, unless a later one was answered.
-    pub(super) fn handle_ask(
+    pub(crate) fn handle_ask(
         &mut self,
         now: Instant,
         from: &NodeId,

@@ -11,8 +11,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use cluster_failure::ConfigError;
-use cluster_failure::lease::Roster;
 use cluster_gossip::SwimConfig;
+use cluster_lease::Roster;
 use cluster_pool::{PeerConfig, PoolConfig, QuicConfig};
 use cluster_types::{Blame, Blamed, Facts, Metadata, MetadataError, Seed};
 use humantime::format_duration;

@@ -86,10 +86,10 @@ pub use state_file::StateFile;
 #[doc(inline)]
 pub use storage::{Storage, SystemStorage};
 
-pub use cluster_failure::lease::{RecoveryError, Roster, RosterError};
 pub use cluster_gossip::keys::{KeyBatch, KeyChange, KeyError, MemberKeys};
 pub use cluster_gossip::views::{ViewChange, ViewId};
 pub use cluster_gossip::{BroadcastError, ForgetError, Grounds, MemberTable, Probing, SharedNodeRegistry, SwimStats};
+pub use cluster_lease::{RecoveryError, Roster, RosterError};
 pub use cluster_pool::{
     Authority, Bytes, CallError, CallHalves, Channel, ChannelTaken, Compression, ConnectionConfig, ConnectionManager,
     Context, Credentials, Encoding, Fate, HandlerError, HeaderError, Headers, ITEM_LEN_MAX, ItemReceiver, ItemSender,
@@ -114,4 +114,7 @@ pub mod prelude {
 }
 
 /// The crates below, re-exported as a whole: their types appear in settings, errors and reports.
-pub use {cluster_failure as failure, cluster_gossip as gossip, cluster_pool as pool, cluster_types as types};
+pub use {
+    cluster_failure as failure, cluster_gossip as gossip, cluster_lease as lease, cluster_pool as pool,
+    cluster_types as types,
+};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_manager::failure::lease::Part;
+use cluster_manager::lease::Part;
 use cluster_manager::shards::{Access, Arbiter, Grant, Succession};
 use cluster_manager::{LeadError, Term};
 

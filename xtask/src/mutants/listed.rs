@@ -18,9 +18,10 @@ pub(super) struct Part {
     pub(super) at_least: u32,
 }
 
-pub(super) const PARTS: [Part; 11] = [
+pub(super) const PARTS: [Part; 12] = [
     Part { name: "types", package: "cluster-types", modules: &[""], at_least: 90 },
     Part { name: "failure", package: "cluster-failure", modules: &[""], at_least: 90 },
+    Part { name: "lease", package: "cluster-lease", modules: &[""], at_least: 90 },
     Part { name: "core", package: "cluster-gossip", modules: &["swim", "plan"], at_least: 85 },
     Part { name: "pool", package: "cluster-pool", modules: &["pool"], at_least: 80 },
     Part { name: "peer", package: "cluster-pool", modules: &["peer"], at_least: 80 },

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Which crates of the workspace each crate may use.
-const EDGES: [(&str, &[&str]); 37] = [
+const EDGES: [(&str, &[&str]); 38] = [
     ("cluster-sites", &[]),
     ("cluster-types", &[]),
     ("cluster-failure", &["cluster-types"]),
+    ("cluster-lease", &["cluster-types"]),
     ("cluster-identity", &["cluster-types"]),
     ("cluster-transport", &["cluster-types", "cluster-failure", "cluster-identity"]),
     (
@@ -26,7 +27,15 @@ const EDGES: [(&str, &[&str]); 37] = [
     ("cluster-lifeline", &["cluster-failure"]),
     (
         "cluster-manager",
-        &["cluster-sites", "cluster-types", "cluster-failure", "cluster-pool", "cluster-gossip", "cluster-lifeline"],
+        &[
+            "cluster-sites",
+            "cluster-types",
+            "cluster-failure",
+            "cluster-lease",
+            "cluster-pool",
+            "cluster-gossip",
+            "cluster-lifeline",
+        ],
     ),
     ("cluster-admin", &["cluster-manager"]),
     ("cluster-agent", &["cluster-manager", "cluster-admin"]),
@@ -65,6 +74,7 @@ const EDGES: [(&str, &[&str]); 37] = [
             "cluster-sites",
             "cluster-types",
             "cluster-failure",
+            "cluster-lease",
             "cluster-pool",
             "cluster-gossip",
             "cluster-lifeline",
@@ -84,10 +94,11 @@ const EDGES: [(&str, &[&str]); 37] = [
 
 /// The external crates that the pure crates may use: no runtime, socket, clock or thread. `tokio` is used only for
 /// `sync`, in the event bus.
-const PURE: [(&str, &[&str]); 4] = [
+const PURE: [(&str, &[&str]); 5] = [
     ("cluster-sites", &[]),
     ("cluster-types", &["thiserror", "tokio", "serde", "smol_str"]),
     ("cluster-failure", &["thiserror", "mockall"]),
+    ("cluster-lease", &["thiserror"]),
     (
         "cluster-gossip",
         &["thiserror", "serde", "postcard", "mockall", "hashbrown", "immutable-chunkmap", "bytes", "slab", "tracing"],

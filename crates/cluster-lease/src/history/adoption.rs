@@ -3,10 +3,10 @@
 use cluster_types::{Instant, NodeId};
 
 use super::reports::{Report, Reports};
-use crate::lease::config::LeaseConfig;
-use crate::lease::message::{Era, Record};
-use crate::lease::roster::Roster;
+use crate::config::LeaseConfig;
+use crate::message::{Era, Record};
 use crate::planted::Bug;
+use crate::roster::Roster;
 
 /// What the answer depends on.
 pub(super) struct Adoption<'a> {

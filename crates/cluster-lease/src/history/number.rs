@@ -3,7 +3,7 @@
 
 use cluster_types::Seed;
 
-use crate::lease::message::Era;
+use crate::message::Era;
 
 const CHANGE_BITS: u32 = 17;
 const RECOVERY_BITS: u32 = 9;
@@ -18,17 +18,17 @@ impl Era {
         self.number >> (CHANGE_BITS + RECOVERY_BITS)
     }
 
-    pub(in crate::lease) fn is_same(one: Option<&Self>, other: Option<&Self>) -> bool {
+    pub(crate) fn is_same(one: Option<&Self>, other: Option<&Self>) -> bool {
         one.map(|era| (era.number, &era.roster)) == other.map(|era| (era.number, &era.roster))
     }
 
     /// Whether this is a later era of the same history.
-    pub(in crate::lease) const fn succeeds(&self, other: &Self) -> bool {
+    pub(crate) const fn succeeds(&self, other: &Self) -> bool {
         self.history() == other.history() && self.number > other.number
     }
 
     /// As [`succeeds`](Self::succeeds), but not if both may be of different histories without an identity.
-    pub(in crate::lease) const fn surely_succeeds(&self, other: &Self) -> bool {
+    pub(crate) const fn surely_succeeds(&self, other: &Self) -> bool {
         self.succeeds(other) && self.number >> CHANGE_BITS != 0
     }
 

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use cluster_types::{Instant, NodeId};
 
-use crate::lease::message::{Era, Status};
-use crate::lease::packet::Presence;
-use crate::lease::roster::Roster;
+use crate::message::{Era, Status};
+use crate::packet::Presence;
+use crate::roster::Roster;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(in crate::lease) struct Report {
-    pub(in crate::lease) status: Status,
-    pub(in crate::lease) presence: Presence,
+pub(crate) struct Report {
+    pub(crate) status: Status,
+    pub(crate) presence: Presence,
     /// When it came; `None` once it is too old to decide anything. Its sender may have restarted without its record.
-    pub(in crate::lease) at: Option<Instant>,
+    pub(crate) at: Option<Instant>,
 }
 
 impl Report {
-    pub(in crate::lease) fn follows(&self, era: &Era) -> bool {
+    pub(crate) fn follows(&self, era: &Era) -> bool {
         Era::is_same(self.status.era.as_ref(), Some(era))
     }
 
@@ -26,12 +26,12 @@ impl Report {
         self.follows(era) && !self.status.is_pledged
     }
 
-    pub(in crate::lease) fn pledge(&self) -> Option<&Roster> {
+    pub(crate) fn pledge(&self) -> Option<&Roster> {
         self.status.next.as_ref().filter(|_| self.status.is_pledged)
     }
 
     /// Whether the sender follows an era that this one has not superseded.
-    pub(in crate::lease) fn contradicts(&self, era: &Era) -> bool {
+    pub(crate) fn contradicts(&self, era: &Era) -> bool {
         self.status.era.as_ref().is_some_and(|theirs| !self.follows(era) && !era.succeeds(theirs))
     }
 }
@@ -51,7 +51,7 @@ impl Strength {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(in crate::lease) struct Reports(BTreeMap<NodeId, Report>);
+pub(crate) struct Reports(BTreeMap<NodeId, Report>);
 
 impl Reports {
     pub(super) fn insert(&mut self, from: &NodeId, report: Report) {
@@ -69,15 +69,15 @@ impl Reports {
         }
     }
 
-    pub(in crate::lease) fn last(&self, node: &NodeId) -> Option<&Report> {
+    pub(crate) fn last(&self, node: &NodeId) -> Option<&Report> {
         self.0.get(node)
     }
 
-    pub(in crate::lease) fn all(&self) -> impl Iterator<Item = (&NodeId, &Report)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&NodeId, &Report)> {
         self.0.iter()
     }
 
-    pub(in crate::lease) fn fresh(&self, node: &NodeId) -> Option<&Report> {
+    pub(crate) fn fresh(&self, node: &NodeId) -> Option<&Report> {
         self.last(node).filter(|report| report.at.is_some())
     }
 
@@ -90,7 +90,7 @@ impl Reports {
     }
 
     /// The number of voters with a fresh report for which `holds` does.
-    pub(in crate::lease) fn count(&self, roster: &Roster, holds: impl Fn(&NodeId, &Report) -> bool) -> usize {
+    pub(crate) fn count(&self, roster: &Roster, holds: impl Fn(&NodeId, &Report) -> bool) -> usize {
         roster.voters().iter().filter(|voter| self.fresh(voter).is_some_and(|report| holds(voter, report))).count()
     }
 

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use cluster_types::{Instant, NodeId};
 
-use super::voter::Limits;
-use super::{Ask, Lease, Packet, Ticket};
+use super::Lease;
+use crate::message::Ask;
+use crate::packet::{Packet, Ticket};
+use crate::voter::Limits;
 
 impl Lease {
     pub(super) fn follow_history(&mut self, now: Instant) {

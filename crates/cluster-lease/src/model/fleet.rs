@@ -7,8 +7,8 @@ use cluster_types::{Instant, Life, NodeId, Seed};
 
 use super::roster;
 use super::world::{index_of, name_of};
-use crate::lease::{Era, Held, Lease, LeaseConfig, Name, Packet, Part, Record, Recovery, RecoveryError, Roster};
 use crate::planted::Bug;
+use crate::{Era, Held, Lease, LeaseConfig, Name, Packet, Part, Record, Recovery, RecoveryError, Roster};
 
 pub(super) const P: Duration = Duration::from_millis(6_400);
 pub(super) const MS: Duration = Duration::from_millis(1);

@@ -10,8 +10,8 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 use super::fleet::{Fleet, MS, NODES, P, nodes, record_without_identity};
 use super::world::{index_of, name_of};
 use super::{ONE_LEADER, TOKENS_RISE, roster};
-use crate::lease::{Era, Part, Record, Recovery, Roster};
 use crate::planted::Bug;
+use crate::{Era, Part, Record, Recovery, Roster};
 
 const A_LEADER: &str = "an intact majority has a leader for each name";
 const NAMES: [&str; 2] = ["x", "y"];

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::fleet::{Fleet, MS, P, nodes, record_without_identity};
 use super::roster;
 use super::world::{index_of, name_of};
-use crate::lease::{Abstention, Outcome, Record, Recovery, RecoveryError, Vote};
+use crate::{Abstention, Outcome, Record, Recovery, RecoveryError, Vote};
 
 /// a leads "x", and the other voters wait for it.
 fn led(voters: &str, prepare: impl FnOnce(&mut Fleet)) -> Fleet {

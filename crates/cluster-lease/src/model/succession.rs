@@ -2,7 +2,7 @@
 
 use super::fleet::{Fleet, MS, P, nodes};
 use super::roster;
-use crate::lease::{Held, Name, Part};
+use crate::{Held, Name, Part};
 
 const A: usize = 0;
 const B: usize = 1;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use cluster_types::{Instant, Life, NodeId};
 
-use crate::lease::{Lease, LeaseConfig, Packet, Record, Roster};
 use crate::planted::Bug;
+use crate::{Lease, LeaseConfig, Packet, Record, Roster};
 
 const TICK: Duration = Duration::from_secs(1);
 const NAME: &str = "job";

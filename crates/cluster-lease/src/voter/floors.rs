@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use cluster_types::Instant;
 
-use crate::lease::NAMES_MAX;
-use crate::lease::agenda::Agenda;
-use crate::lease::message::Name;
-use crate::lease::part::Part;
+use crate::agenda::Agenda;
+use crate::limits::NAMES_MAX;
+use crate::message::Name;
+use crate::part::Part;
 
 /// Beyond this many, the oldest floors join the common one early.
 const RECENT_MAX: usize = 4 * NAMES_MAX;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-pub(in crate::lease) struct Floors {
+pub(crate) struct Floors {
     /// Binds all names.
     common: u64,
     /// At least every floor, here and as others have told. It guides proposals.
@@ -31,16 +31,16 @@ pub(in crate::lease) struct Floors {
 }
 
 impl Floors {
-    pub(in crate::lease) const fn highest(&self) -> u64 {
+    pub(crate) const fn highest(&self) -> u64 {
         self.highest
     }
 
-    pub(in crate::lease) fn note(&mut self, floor: u64) {
+    pub(crate) fn note(&mut self, floor: u64) {
         self.highest = self.highest.max(floor);
     }
 
     /// Makes the highest floor bind all names.
-    pub(in crate::lease) fn bind(&mut self) {
+    pub(crate) fn bind(&mut self) {
         assert!(self.highest >= self.common, "the common floor never falls");
         self.common = self.highest;
         while let Some((_, token)) = self.recent.pop_if(Instant::END, |_| true) {

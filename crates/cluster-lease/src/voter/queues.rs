@@ -7,9 +7,9 @@ use std::time::Duration;
 use cluster_types::{Instant, NodeId};
 
 use super::{NAMES_PER_SESSION_MAX, Process};
-use crate::lease::agenda::Agenda;
-use crate::lease::message::Name;
-use crate::lease::page::{PAGES_APART, Page};
+use crate::agenda::Agenda;
+use crate::message::Name;
+use crate::page::{PAGES_APART, Page};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct Queues {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_failure::lease::{NAME_LEN_MAX, Name, Recovery, RecoveryError, Roster};
+use cluster_lease::{NAME_LEN_MAX, Name, Recovery, RecoveryError, Roster};
 use cluster_types::NodeId;
 
 use super::Cluster;

@@ -8,8 +8,8 @@ mod text;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_failure::lease::Roster;
 use cluster_failure::{BackoffConfig, BreakerConfig, ConfigError, Jitter, PauseBudget};
+use cluster_lease::Roster;
 use cluster_pool::in_words;
 use cluster_pool::input::without_tokens;
 use serde::Deserialize;

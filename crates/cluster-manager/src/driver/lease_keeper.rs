@@ -5,7 +5,7 @@ mod hearsay;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_failure::lease::{Decision, Era, Lease, Record, RecoveryError};
+use cluster_lease::{Decision, Era, Lease, Record, RecoveryError};
 use cluster_types::{Instant, NodeId};
 
 use crate::engine::Engine;

@@ -9,8 +9,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use cluster_failure::STANDING_MARGIN;
-use cluster_failure::lease::{Lease, LeaseConfig, Record, Roster};
 use cluster_gossip::{PeerInfo, Standing, Statement, Swim};
+use cluster_lease::{Lease, LeaseConfig, Record, Roster};
 use cluster_types::{Feature, Finding, Instant, NodeId, State};
 
 use super::output::Output;
@@ -43,7 +43,7 @@ pub struct LeaseSetup {
     pub cannot_vote: bool,
     /// A planted bug.
     #[doc(hidden)]
-    pub bug: Option<cluster_failure::planted::Bug>,
+    pub bug: Option<cluster_lease::planted::Bug>,
 }
 
 /// The lease of a node, and its admission.

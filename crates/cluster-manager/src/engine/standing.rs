@@ -1,7 +1,7 @@
 //! What a driver asks of the engine about leases and the node's standing.
 
-use cluster_failure::lease::{Lease, Record};
 use cluster_gossip::Standing;
+use cluster_lease::{Lease, Record};
 use cluster_types::Instant;
 
 use super::Engine;

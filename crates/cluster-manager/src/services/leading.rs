@@ -17,7 +17,7 @@ mod term;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_failure::lease::{Lease, Name, Part, Recovery, RecoveryError, Roster};
+use cluster_lease::{Lease, Name, Part, Recovery, RecoveryError, Roster};
 use cluster_types::sync::Mutex;
 use cluster_types::{Instant, NodeId};
 use futures_util::FutureExt as _;

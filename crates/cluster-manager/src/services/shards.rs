@@ -7,7 +7,7 @@ mod key;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use cluster_failure::lease::Part;
+use cluster_lease::Part;
 use cluster_types::NodeId;
 use serde::{Deserialize, Serialize};
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_failure::lease::Record;
 use cluster_gossip::traits::NodeRegistry;
+use cluster_lease::Record;
 use cluster_pool::Spawner;
 use cluster_types::{ClusterName, Delivery, NodeId, State};
 use tokio::sync::mpsc;

@@ -11,7 +11,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use cluster_failure::lease::Record;
+use cluster_lease::Record;
 use cluster_pool::input;
 use cluster_types::{ClusterName, Features, NodeId};
 use serde::{Deserialize, Serialize};

@@ -5,8 +5,8 @@ mod schedules;
 
 use std::time::Duration;
 
-use cluster_failure::lease::Roster;
 use cluster_gossip::Standing;
+use cluster_lease::Roster;
 use cluster_manager::engine::LeaseSetup;
 use cluster_types::{Instant, State};
 
@@ -48,7 +48,7 @@ pub struct Trial {
     pub pace: Duration,
     /// A planted bug.
     #[doc(hidden)]
-    pub bug: Option<cluster_failure::planted::Bug>,
+    pub bug: Option<cluster_lease::planted::Bug>,
 }
 
 impl Trial {

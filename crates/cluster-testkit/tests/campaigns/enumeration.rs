@@ -1,6 +1,6 @@
 //! All schedules of up to two steps on three nodes. `cargo xtask sim leaders` plays three steps on two to five.
 
-use cluster_failure::planted::Bug;
+use cluster_lease::planted::Bug;
 use cluster_testkit::leaders::{Majority, PACES, Schedule, Step, Trial};
 
 fn first_finding(trial: &Trial, nodes: usize) -> Option<String> {

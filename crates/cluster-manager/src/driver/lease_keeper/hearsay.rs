@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use cluster_failure::lease::Roster;
 use cluster_gossip::Swim;
+use cluster_lease::Roster;
 use cluster_types::NodeId;
 
 use crate::problem::{Problem, ProblemKind};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use cluster_failure::lease::{Abstention, Lease, Roster};
 use cluster_gossip::Swim;
+use cluster_lease::{Abstention, Lease, Roster};
 use cluster_types::{Instant, NodeId};
 
 use crate::problem::{Problem, ProblemKind as Kind};

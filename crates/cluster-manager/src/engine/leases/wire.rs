@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use cluster_failure::lease::{
+use cluster_gossip::swim::Welcome;
+use cluster_lease::{
     Ack, Ask, Claim, Era, NAME_LEN_MAX, Packet, Presence, Remark, Roster, Stamp, Status, Ticket, Vote,
 };
-use cluster_gossip::swim::Welcome;
 use cluster_types::limits::DATAGRAM_LEN_MAX;
 use cluster_types::{Envelope, Instant, Life, NodeId};
 use serde::{Deserialize, Serialize};

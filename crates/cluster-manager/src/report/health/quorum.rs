@@ -1,6 +1,6 @@
 //! The voters of leases, as one node sees them.
 
-use cluster_failure::lease::Roster;
+use cluster_lease::Roster;
 use cluster_types::NodeId;
 
 /// Which voters grant leases to this node.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_failure::lease::{NAMES_MAX, Name, Part};
+use cluster_lease::{NAMES_MAX, Name, Part};
 use tokio::sync::Notify;
 
 use super::seats::Caller;

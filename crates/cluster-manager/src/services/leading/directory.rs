@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster_failure::lease::Part;
+use cluster_lease::Part;
 use cluster_types::NodeId;
 
 use super::{Leader, Term, VoterNotice};

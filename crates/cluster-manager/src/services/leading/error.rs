@@ -1,6 +1,6 @@
 //! Why a node cannot lead a name.
 
-use cluster_failure::lease::{NAME_LEN_MAX, NAMES_MAX, Roster};
+use cluster_lease::{NAME_LEN_MAX, NAMES_MAX, Roster};
 use cluster_types::{Blame, Blamed, NodeId};
 
 /// Why [`Cluster::lead`](crate::Cluster::lead) has ended without a result of its job. No job runs any more.

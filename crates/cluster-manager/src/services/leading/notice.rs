@@ -1,6 +1,6 @@
 //! The value of the announcement `voter`, from which other members learn the state of the voters.
 
-use cluster_failure::lease::{Lease, Roster};
+use cluster_lease::{Lease, Roster};
 use cluster_types::{Instant, NodeId};
 
 /// What a voter announces about itself.

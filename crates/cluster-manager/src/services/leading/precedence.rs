@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_failure::lease::Name;
+use cluster_lease::Name;
 use tokio_util::sync::CancellationToken;
 
 use super::Leading;

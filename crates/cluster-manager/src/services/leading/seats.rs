@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster_failure::lease::{Held, Lease, Name};
+use cluster_lease::{Held, Lease, Name};
 use cluster_types::{Instant, NodeId};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-use cluster_failure::lease::{Held, Name};
+use cluster_lease::{Held, Name};
 use cluster_types::Instant;
 use cluster_types::sync::Mutex;
 use tokio_util::sync::CancellationToken;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_failure::lease::{Era, Record, Roster};
+use cluster_lease::{Era, Record, Roster};
 use cluster_pool::in_words;
 use serde::{Deserialize, Serialize};
 

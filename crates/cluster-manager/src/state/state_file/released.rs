@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_failure::lease::{Era, Record};
+use cluster_lease::{Era, Record};
 
 use super::{State, StateFile};
 use crate::machine::storage::SystemStorage;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster_failure::lease::{Lease, Record};
+use cluster_lease::{Lease, Record};
 use cluster_manager::Engine;
 use cluster_manager::engine::LeaseSetup;
 use cluster_types::Instant;

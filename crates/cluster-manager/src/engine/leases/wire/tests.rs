@@ -1,6 +1,6 @@
 //! The bytes of these datagrams as 0.9.0 sends them, and their limits.
 
-use cluster_failure::lease::Part;
+use cluster_lease::Part;
 
 use super::*;
 
