@@ -37,7 +37,7 @@ pub(crate) fn check(root: &Path) -> Outcome {
 /// The gate's step `docs`.
 pub(crate) fn rustdoc(root: &Path) -> Outcome {
     // With the examples, cargo reuses what clippy has checked. Other programs share their names with libraries.
-    let doc = ["doc", "--no-deps", "--lib", "--examples", "--bin=cluster", "--bin=cluster-sim", "--bin=xtask"];
+    let doc = ["doc", "--no-deps", "--lib", "--examples", "--bin=cluster", "--bin=xtask"];
     shell::run_with(root, &[("RUSTDOCFLAGS", "-Dwarnings")], "cargo", &[&doc[..], &build::selection()].concat())
 }
 

@@ -23,7 +23,7 @@ pub(crate) const FULL_SIZE: (&str, &str) = ("CLUSTER_FULL_SIZE", "1");
 /// Selects the long campaigns.
 pub(crate) const CAMPAIGNS: &str = "--test=campaigns";
 
-/// The package that has the testkit's tests a second time, for plain `cargo test`.
+/// The package that has the tests of the testkit and of the simulator's library a second time, for plain `cargo test`.
 pub(crate) const TESTKIT_TESTS: &str = "testkit-tests";
 
 /// The package that gives the others the features that they have in the whole workspace.

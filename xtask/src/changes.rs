@@ -26,6 +26,7 @@ const READ_BY: &[(&str, &[&str])] = &[
     ),
     ("crates/cluster-grpc/tests/it/waits.rs", &["services"]),
     ("deploy/", &["cluster-agent", "wallet"]),
+    ("dev/sim/src/", &["testkit-tests"]),
     ("docs/durable/", &["cluster-agent", "cluster-durable", "guide"]),
     ("docs/evaluation/", &["guide"]),
     ("docs/guide/", &["guide"]),
@@ -155,9 +156,9 @@ mod choice {
 
     #[test]
     fn a_file_selects_the_package_that_holds_it_and_those_that_read_it() {
-        let all = [package("cluster-sim", &[]), package("cluster-sites", &[])];
+        let all = [package("cluster-shards", &[]), package("cluster-sites", &[])];
         let of = |file: &str| Vec::from_iter(holding_or_reading(&[file.to_owned()], &all));
-        assert_eq!(of("crates/cluster-sim/src/main.rs"), ["cluster-sim"]);
+        assert_eq!(of("crates/cluster-shards/src/main.rs"), ["cluster-shards"]);
         assert_eq!(of("crates/cluster-sites/README.md"), ["cluster-sites"]);
         assert_eq!(of("docs/guide/streams.md"), ["guide"]);
         assert_eq!(of("docs/guide/fencing-sql.md"), ["counter", "guide"]);

@@ -6,9 +6,9 @@ use clap::ValueEnum;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Suite {
-    /// The simulator's scenarios and planted bugs, the testkit's campaigns, the crates' examples, and the full-size tests of leases and the manager
+    /// The simulator's scenarios, campaigns and planted bugs, the crates' examples, and the full-size tests of leases and the manager
     Membership,
-    /// The testkit's campaigns, the crates' examples, and the full-size tests of the pool, the manager and gRPC
+    /// The simulator's campaigns, the crates' examples, and the full-size tests of the pool, the manager and gRPC
     Links,
     /// The campaigns and full-size tests of shards and durable state, and the wallet's trials
     Durable,
@@ -49,7 +49,9 @@ impl Suite {
     const fn packages(self) -> &'static [&'static str] {
         match self {
             Self::Membership => &["cluster-lease", "cluster-manager", "cluster-sim", "cluster-testkit"],
-            Self::Links => &["cluster-grpc", "cluster-manager", "cluster-pool", "cluster-testkit", "systems"],
+            Self::Links => {
+                &["cluster-grpc", "cluster-manager", "cluster-pool", "cluster-sim", "cluster-testkit", "systems"]
+            }
             Self::Durable => {
                 &["cluster-durable", "cluster-replicas", "cluster-shards", "counter", "durable-campaigns", "wallet"]
             }

@@ -49,7 +49,7 @@ fn unbuilt_programs(packages: &[Value], built: &BTreeSet<&str>) -> Vec<String> {
         let has_test_code = ["#[test]", "#[tokio::test", "#[cfg(test)]"].iter().any(|it| main_file.contains(it));
         matches!(target["kind"][0].as_str(), Some("test" | "lib")) || target["test"] == true || has_test_code
     };
-    // Those of this package are the testkit's.
+    // Those of this package are the testkit's and the simulator's.
     let packages = packages.iter().filter(|package| package["name"] != crate::build::TESTKIT_TESTS);
     let sources = packages.filter(is_selected).flat_map(targets).filter(holds_tests);
     let unbuilt = sources.filter_map(|target| target["src_path"].as_str()).filter(|source| !built.contains(source));

@@ -12,7 +12,7 @@ mod ours;
 mod ping;
 mod raft;
 // Shared with the other runner, so that both print table cells in the same way.
-#[path = "../../../crates/cluster-sim/src/measure/spread.rs"]
+#[path = "../../../dev/sim/src/measure/spread.rs"]
 mod spread;
 mod trials;
 mod world;

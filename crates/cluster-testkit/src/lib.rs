@@ -12,9 +12,10 @@
 
 pub mod assertions;
 mod bounds;
-mod campaigns;
 mod fixtures;
 mod host;
+#[doc(hidden)]
+pub mod internal;
 #[doc(hidden)]
 pub mod judge;
 #[doc(hidden)]
@@ -38,19 +39,6 @@ pub mod trace;
 pub mod world;
 
 // A module within a group is named by its short path, inside this crate and outside.
-#[doc(hidden)]
-pub use campaigns::leaders;
-#[doc(hidden)]
-pub use campaigns::liars;
-#[cfg(feature = "planted")]
-#[doc(hidden)]
-pub use campaigns::planted;
-#[doc(hidden)]
-pub use campaigns::returns;
-#[doc(hidden)]
-pub use campaigns::standings;
-#[doc(hidden)]
-pub use campaigns::verdicts;
 use fixtures::killable;
 #[cfg(feature = "mocks")]
 pub use fixtures::mocks;

@@ -6,12 +6,11 @@
 //! another schedule after the next code change.
 
 mod act;
-mod catalogue;
 mod limits;
 mod outline;
 mod phase;
 mod saved;
-mod swarm;
+pub(crate) mod swarm;
 mod valid;
 
 use std::fmt;
@@ -19,7 +18,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use catalogue::{CATALOGUE, Entry, entry};
 pub use limits::Limits;
 pub(crate) use outline::Effect;
 pub(crate) use phase::Phase;
@@ -104,7 +102,7 @@ pub struct Expect {
 /// ```
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Scenario {
-    /// Its name in the catalogue.
+    /// Its name.
     pub name: String,
     /// The path model at the start.
     pub links: LinkModel,

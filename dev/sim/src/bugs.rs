@@ -4,8 +4,7 @@
 use std::fmt::Debug;
 
 use cluster_manager::ClusterConfig;
-
-use crate::scenario::Level;
+use cluster_testkit::scenario::Level;
 
 /// A planted bug, and the scenario that finds it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +101,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::scenario::entry;
+    use crate::catalogue::entry;
     use cluster_manager::Profile;
 
     #[test]

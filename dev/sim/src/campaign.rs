@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use cluster_testkit::scenario::{CATALOGUE, Entry, Saved, entry};
+use cluster_sim::catalogue::{CATALOGUE, Entry, entry};
+use cluster_testkit::scenario::Saved;
 use cluster_testkit::{Level, LoopbackWorld};
 use cluster_types::sync::Mutex;
 

@@ -14,14 +14,12 @@ mod swarms;
 
 use std::time::Duration;
 
+use cluster_testkit::scenario::{Level, Scenario};
 use cluster_types::Seed;
 use cluster_types::seed::Draws;
 
-use super::{Level, Scenario};
-
 /// A named scenario.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct Entry {
     /// The name used on the command line.
     pub name: &'static str,
@@ -83,7 +81,6 @@ const fn stack_only(name: &'static str, about: &'static str, expand: fn(&mut Dra
 }
 
 /// All scenarios.
-#[doc(hidden)]
 pub const CATALOGUE: &[Entry] = &[
     small("cold-start-3", "three nodes start within half a second", |d| starts::cold(d, 3)),
     large("cold-start-30", "thirty nodes start within half a second", |d| starts::cold(d, 30)),
@@ -209,7 +206,6 @@ pub const CATALOGUE: &[Entry] = &[
 
 /// The scenario with this name.
 #[must_use]
-#[doc(hidden)]
 pub fn entry(name: &str) -> Option<&'static Entry> {
     CATALOGUE.iter().find(|entry| entry.name == name)
 }
@@ -271,6 +267,15 @@ mod tests {
             let text = serde_json::to_string(&scenario).unwrap();
             assert_eq!(serde_json::from_str::<Scenario>(&text).unwrap(), scenario, "{}", entry.name);
             assert_eq!(entry.scenario(7), scenario, "{}", entry.name);
+        }
+    }
+
+    #[test]
+    fn the_catalogue_can_be_played() {
+        for entry in CATALOGUE {
+            for seed in 0..50 {
+                assert_eq!(entry.scenario(seed).check(), Ok(()), "{} {seed}", entry.name);
+            }
         }
     }
 

@@ -8,10 +8,11 @@ use std::time::Duration;
 use cluster_gossip::Standing;
 use cluster_lease::Roster;
 use cluster_manager::engine::LeaseSetup;
+use cluster_testkit::internal::run_one;
+use cluster_testkit::world::name_of;
+use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{Instant, State};
 
-use crate::world::name_of;
-use crate::{EngineWorld, WorldConfig};
 pub use schedules::{Schedule, Step};
 
 const NAME: &str = "job";
@@ -47,7 +48,6 @@ pub struct Trial {
     /// The time between two steps.
     pub pace: Duration,
     /// A planted bug.
-    #[doc(hidden)]
     pub bug: Option<cluster_lease::planted::Bug>,
 }
 
@@ -174,7 +174,7 @@ impl Run {
         let end = self.world.now() + span;
         loop {
             let resume = self.resumes.first().copied().filter(|(at, _)| *at <= end);
-            while self.world.run_one(resume.map_or(end, |(at, _)| at)) {
+            while run_one(&mut self.world, resume.map_or(end, |(at, _)| at)) {
                 self.check()?;
             }
             let Some((_, node)) = resume else { return Ok(()) };

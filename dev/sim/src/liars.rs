@@ -7,11 +7,11 @@ use std::fmt;
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
+use cluster_testkit::internal::liar_covers_up;
+use cluster_testkit::net::{Latency, LinkModel};
+use cluster_testkit::world::name_of;
+use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{EventKind, Instant, NodeId, Seed, State};
-
-use crate::net::{Latency, LinkModel};
-use crate::world::name_of;
-use crate::{EngineWorld, WorldConfig};
 
 /// The result of one world.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -204,7 +204,7 @@ fn judge(
         // New members are not checked: they learn of the death from the others.
         for judge in judges {
             let stopped = course.pause.filter(|(node, ..)| node == judge).map_or(Duration::ZERO, |(.., span)| span);
-            let covered = if world.liar_covers_up() { COVERED } else { Duration::ZERO };
+            let covered = if liar_covers_up(world) { COVERED } else { Duration::ZERO };
             let limit = swim.budget.total() * 2 + stopped + covered + Duration::from_millis(3_500);
             match declared.get(judge) {
                 Some(then) if *then <= at + limit => {}

@@ -40,8 +40,9 @@ mod shown {
     use std::path::Path;
     use std::time::Duration;
 
-    use cluster_testkit::planted::{SHOWN, Shown};
-    use cluster_testkit::scenario::{Saved, entry};
+    use cluster_sim::bugs::{SHOWN, Shown};
+    use cluster_sim::catalogue::entry;
+    use cluster_testkit::scenario::Saved;
 
     use super::Options;
     use crate::shrink::{Shrunk, Size, check_of, keep, shrink};

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
+use cluster_testkit::net::{Latency, LinkModel};
+use cluster_testkit::scenario::PathFault;
+use cluster_testkit::world::name_of;
+use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{EventKind, Instant, NodeId, Seed, State};
-
-use crate::net::{Latency, LinkModel};
-use crate::scenario::PathFault;
-use crate::world::name_of;
-use crate::{EngineWorld, WorldConfig};
 
 /// The way in which nodes are away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -37,7 +37,7 @@ fn tail(stderr: &[u8]) -> String {
 /// Whether a worker could plant a bug of this name.
 #[cfg(feature = "planted")]
 pub(crate) fn can_plant(name: &str) -> Result<(), String> {
-    let names = cluster_testkit::planted::names();
+    let names = cluster_sim::bugs::names();
     if names.iter().any(|known| known == name) {
         return Ok(());
     }

@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use cluster_failure::STANDING_MARGIN;
 use cluster_gossip::{Standing, SwimConfig};
+use cluster_testkit::net::{Latency, LinkModel};
+use cluster_testkit::scenario::PathFault;
+use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{Seed, State};
-
-use crate::net::{Latency, LinkModel};
-use crate::scenario::PathFault;
-use crate::{EngineWorld, WorldConfig};
 
 /// The result of one world.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use cluster_testkit::scenario::{Act, Scenario};
+
 use crate::leaders::{Schedule, Step};
-use crate::scenario::{Act, Scenario};
 
 /// The time between two steps: less than a verdict takes, and ten failure timeouts.
 pub const PACES: [Duration; 2] = [Duration::from_millis(3_300), Duration::from_secs(63)];

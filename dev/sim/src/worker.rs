@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use clap::Args;
 use cluster_manager::ClusterConfig;
+use cluster_sim::catalogue::entry;
 use cluster_testkit::assertions::{Seen, catalogue};
 use cluster_testkit::play::{Outcome, run_configured};
-use cluster_testkit::scenario::{Saved, entry};
+use cluster_testkit::scenario::Saved;
 use cluster_testkit::world::stack::Configure;
 use cluster_testkit::{Act, Level, Scenario, Trace, picture};
 use serde::{Deserialize, Serialize};
@@ -180,7 +181,7 @@ fn planting(name: Option<&str>) -> Option<Configure> {
 
 #[cfg(feature = "planted")]
 fn plant(name: &str, config: &mut ClusterConfig) {
-    cluster_testkit::planted::plant(name, config);
+    cluster_sim::bugs::plant(name, config);
 }
 
 /// Never called: the campaign refuses to plant anything without the feature.

@@ -70,7 +70,7 @@ fn a_run_that_differs_is_caught_and_the_first_event_is_shown() {
 
 #[test]
 fn lifelines_can_be_turned_on_for_a_seed_that_draws_none() {
-    let crash = cluster_testkit::scenario::entry("crash-one").unwrap();
+    let crash = cluster_sim::catalogue::entry("crash-one").unwrap();
     let seed = (1..100).find(|seed| !crash.scenario(*seed).lifelines).unwrap().to_string();
     let dir = tempfile::tempdir().unwrap();
     // A run that differs leaves a bundle.
@@ -117,7 +117,7 @@ fn a_failure_comes_with_a_schedule_that_plays_again() {
     assert!(!dir.path().join("target").exists(), "no failure, no bundle");
 
     // A schedule that must fail: it expects no failures, although a node dies.
-    let entry = cluster_testkit::scenario::entry("crash-one").unwrap();
+    let entry = cluster_sim::catalogue::entry("crash-one").unwrap();
     let scenario = entry.scenario(3).expecting(|e| e.no_failures = true);
     let saved = serde_json::json!({ "version": 1, "level": "L1", "seed": 3, "scenario": scenario });
     let file = dir.path().join("schedule.json");
@@ -149,7 +149,7 @@ fn the_runner_explains_why_it_cannot_run_its_input() {
 #[test]
 fn a_schedule_that_cannot_be_played_is_reported() {
     let dir = tempfile::tempdir().unwrap();
-    let scenario = cluster_testkit::scenario::entry("crash-one").unwrap().scenario(3);
+    let scenario = cluster_sim::catalogue::entry("crash-one").unwrap().scenario(3);
     let good = serde_json::json!({ "version": 1, "level": "L1", "seed": 3, "scenario": scenario });
     let mut of_tomorrow = good.clone();
     of_tomorrow["version"] = 2.into();
@@ -192,7 +192,7 @@ fn a_schedule_that_cannot_be_played_is_reported() {
 #[cfg(feature = "planted")]
 #[test]
 fn planted_mistakes_become_as_small_as_promised_and_play_again_elsewhere() {
-    use cluster_testkit::planted::SHOWN;
+    use cluster_sim::bugs::SHOWN;
     use cluster_testkit::scenario::Saved;
 
     let dir = tempfile::tempdir().unwrap();

@@ -58,7 +58,7 @@ pub(super) fn optimised(root: &Path, builds: &Builds, packages: Packages<'_>) ->
     outcome.and(doctests(root, is_chosen))
 }
 
-/// `testkit-tests` names the testkit's files by another path.
+/// `testkit-tests` names its files by other paths.
 fn is_same_file(one: &str, other: &str) -> bool {
     Path::new(one).canonicalize().is_ok_and(|one| Path::new(other).canonicalize().is_ok_and(|other| one == other))
 }

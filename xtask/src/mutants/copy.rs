@@ -13,7 +13,7 @@ use super::weave::{Expressions, Woven};
 use crate::shell::{command, output, text_of};
 use crate::{Outcome, interrupt};
 
-const FEATURES: &str = "cluster-agent/process-tests,cluster-agent/full,cluster-testkit/mocks,cluster-testkit/planted,cluster-pool/lz4,cluster-pool/zstd";
+const FEATURES: &str = "cluster-agent/process-tests,cluster-agent/full,cluster-testkit/mocks,cluster-sim/planted,cluster-pool/lz4,cluster-pool/zstd";
 
 /// A Rust file of the crates.
 struct Source {
@@ -68,12 +68,13 @@ fn read(root: &Path, copy: &Path) -> Result<Vec<Source>, String> {
     for path in output(root, "git", &["ls-files", "--cached", "--others", "--exclude-standard"])?.lines() {
         // A file may be deleted and still in the index.
         let Ok(bytes) = std::fs::read(root.join(path)) else { continue };
-        if path == "crates/cluster-testkit/Cargo.toml" {
+        if path == "dev/sim/Cargo.toml" {
             // The campaigns detect mutants like any other test.
             write(&copy.join(path), String::from_utf8_lossy(&bytes).replace("test = false", "").as_bytes())?;
             continue;
         }
-        if !(path.starts_with("crates/") && path.ends_with(".rs")) {
+        // The catalogue's constant functions call those of the crates, which must then stay constant.
+        if !((path.starts_with("crates/") || path.starts_with("dev/sim/")) && path.ends_with(".rs")) {
             write(&copy.join(path), &bytes)?;
             continue;
         }
@@ -104,6 +105,7 @@ fn compile(copy: &Path) -> Result<Vec<Value>, String> {
     cargo.args(["build", "--tests", "--keep-going", "--message-format=json", "--target-dir=target"]);
     cargo.args(["--profile=test", crate::build::OPTIMISED]);
     cargo.args(["--features", FEATURES, "--package", "cluster-testkit", "--package", "cluster-identity"]);
+    cargo.args(["--package", "cluster-sim"]);
     cargo.args(packages().into_iter().flat_map(|package| ["--package", package]));
     // The copy of the wrapper cannot be run, and here the tests are worth optimising.
     cargo

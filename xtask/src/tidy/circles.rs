@@ -53,7 +53,10 @@ pub(super) fn check(sources: &[Source]) -> Vec<String> {
 /// The module in a file; `None` for tests, and for the root of a crate.
 pub(super) fn place(path: &Path) -> Option<Place> {
     let parts: Vec<&str> = path.iter().filter_map(|part| Some(part.to_str()?.trim_end_matches(".rs"))).collect();
-    let (["crates", name, "src", modules @ ..] | [name @ "xtask", "src", modules @ ..]) = &parts[..] else {
+    let (["crates", name, "src", modules @ ..]
+    | ["dev", name @ "sim", "src", modules @ ..]
+    | [name @ "xtask", "src", modules @ ..]) = &parts[..]
+    else {
         return None;
     };
     let place = [name].into_iter().chain(modules).map(|part| (*part).to_owned());

@@ -209,15 +209,3 @@ fn a_stopped_process_is_declared_failed_if_two_observers_get_the_whole_forgery_a
         assert!(world.run_until(secs(5), EngineWorld::is_converged).is_some());
     }
 }
-
-/// `cargo xtask sim verdicts` plays three steps on two to five nodes.
-#[test]
-#[cfg_attr(not(long_tests), ignore = "long")]
-fn no_schedule_of_two_steps_on_three_nodes_makes_a_false_report() {
-    for (seed, schedule) in cluster_testkit::leaders::Schedule::all(3, 2).iter().enumerate().step_by(sized(23, 1)) {
-        for pace in cluster_testkit::verdicts::PACES {
-            let outcome = run(&cluster_testkit::verdicts::scenario(schedule, pace), Level::L0, seed as u64);
-            assert_eq!(outcome.findings, [], "{schedule}, {pace:?} apart");
-        }
-    }
-}

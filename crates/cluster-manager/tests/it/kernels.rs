@@ -1,12 +1,11 @@
-//! Deaths reported by kernels, in both simulated worlds: how soon they are known, and that no living process is
-//! declared failed.
+//! Deaths reported by kernels, in both simulated worlds: how soon they are known.
 
 use std::time::Duration;
 
 use cluster_testkit::Reported;
 use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::play::run;
-use cluster_testkit::scenario::{Act, Level, Scenario, entry};
+use cluster_testkit::scenario::{Act, Level, Scenario};
 use cluster_types::{EventKind, Finding};
 use outside_tools::{first_of, sized};
 
@@ -40,19 +39,6 @@ fn all_know_of_a_killed_process_within_fifty_milliseconds() {
             let last = told.iter().max().copied().unwrap_or_default();
             assert_eq!(told.len(), nodes - 1, "{level} {nodes} {seed}");
             assert!(last <= Duration::from_millis(50), "{level} {nodes} {seed}: {last:?}");
-        }
-    }
-}
-
-/// A few seeds, for CI. `cargo xtask sim forged-ends forged-of-stopped` runs any number of seeds.
-#[test]
-#[cfg_attr(not(long_tests), ignore = "long")]
-fn no_forged_report_of_a_kernel_gets_a_living_process_declared_failed() {
-    for name in ["forged-ends", "forged-of-stopped"] {
-        let entry = entry(name).expect("it is in the catalogue");
-        for seed in 0..sized(5, 200) {
-            let outcome = run(&entry.scenario(seed), Level::L0, seed);
-            assert!(outcome.findings.is_empty(), "{name} {seed}: {:?}", outcome.findings);
         }
     }
 }

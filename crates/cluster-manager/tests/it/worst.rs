@@ -292,16 +292,6 @@ fn ten_crashes_among_a_thousand_are_one_change_of_the_view_everywhere() {
     ten_crashes_are_one_change(1_000);
 }
 
-/// `cargo xtask sim returns` runs thousands. In 387, a liar raises the incarnation of a member that is held to be failed,
-/// and has it forgotten. In 4,249, it invents another process of such a member.
-#[test]
-#[cfg_attr(not(long_tests), ignore = "long")]
-fn returning_nodes_convict_nobody_even_if_one_of_them_lies() {
-    for seed in first_of(1, 380..390).chain([4_249]) {
-        assert_eq!(cluster_testkit::returns::run_world(seed), [""; 0], "seed {seed}");
-    }
-}
-
 /// The first sixteen link to each other, and their seed gossips none of the later joins.
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]

@@ -31,7 +31,7 @@ const SPAN_MAX_MS: u64 = 12_000;
 const LASTING: u64 = 3;
 
 /// A path that may lose, duplicate, reorder and damage packets. The rate of each is drawn.
-pub(super) fn links(draws: &mut Draws) -> LinkModel {
+pub fn links(draws: &mut Draws) -> LinkModel {
     LinkModel {
         loss: draws.fraction() * 0.15,
         duplicate: draws.fraction() * 0.05,
@@ -42,17 +42,12 @@ pub(super) fn links(draws: &mut Draws) -> LinkModel {
 }
 
 /// Adds faults within a time span. At its end everything is healed.
-pub(super) fn faults(scenario: Scenario, seed: Seed, during: Range<Duration>) -> Scenario {
+pub fn faults(scenario: Scenario, seed: Seed, during: Range<Duration>) -> Scenario {
     faults_up_to(scenario, seed, during, SPAN_MAX_MS)
 }
 
 /// As [`faults`], but in some seeds those of one family last up to `lasting_max_ms`.
-pub(super) fn faults_up_to(
-    mut scenario: Scenario,
-    seed: Seed,
-    during: Range<Duration>,
-    lasting_max_ms: u64,
-) -> Scenario {
+pub fn faults_up_to(mut scenario: Scenario, seed: Seed, during: Range<Duration>, lasting_max_ms: u64) -> Scenario {
     let nodes = scenario.nodes();
     if nodes < 2 {
         return scenario;

@@ -171,18 +171,8 @@ fn links(model: &LinkModel) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::CATALOGUE;
 
     const S: Duration = Duration::from_secs(1);
-
-    #[test]
-    fn the_catalogue_can_be_played() {
-        for entry in CATALOGUE {
-            for seed in 0..50 {
-                assert_eq!(entry.scenario(seed).check(), Ok(()), "{} {seed}", entry.name);
-            }
-        }
-    }
 
     #[test]
     fn a_node_moves_only_to_an_address_that_is_free() {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use cluster_testkit::net::{Bandwidth, Latency, LinkModel};
+use cluster_testkit::scenario::{Act, Limits, Load, Scenario};
 use cluster_types::seed::Draws;
 
-use super::super::{Act, Limits, Load, Scenario};
 use super::{ms, one_of, others, secs, settled};
-use crate::net::{Bandwidth, Latency, LinkModel};
 
 /// Ends a node's process, by a kill or as planned, and starts the next one, perhaps at another address. Returns when.
 fn restart(scenario: Scenario, draws: &mut Draws, node: usize, at: Duration) -> (Scenario, Duration) {
@@ -47,7 +47,8 @@ pub(super) fn restarts(draws: &mut Draws) -> Scenario {
 /// The credit of a stream, and a cluster with it. Most seeds have a sixteenth of the usual sizes, which costs as much less.
 fn cluster(draws: &mut Draws) -> (usize, Scenario) {
     let window: u32 = if draws.below(16) == 0 { 1 << 20 } else { 64 << 10 };
-    let limits = Limits { stream_window: Some(window), ..Limits::default() };
+    let mut limits = Limits::default();
+    limits.stream_window = Some(window);
     let mut scenario = Scenario { limits, ..Scenario::new("").cluster(3) };
     if draws.below(2) == 0 {
         let bytes_per_s = 8 * u64::from(window);
@@ -89,7 +90,8 @@ pub(super) fn saturated(draws: &mut Draws) -> Scenario {
 
 /// With the usual credit, because a smaller one holds too few packets to matter.
 pub(super) fn lagging_readers(draws: &mut Draws) -> Scenario {
-    let limits = Limits { stream_window: Some(1 << 20), ..Limits::default() };
+    let mut limits = Limits::default();
+    limits.stream_window = Some(1 << 20);
     let paths = LinkModel::lan().with_loss(0.01 * draws.below(2) as f64);
     let (scenario, at) = (Scenario { limits, ..Scenario::new("").cluster(3) }.over(paths), settled(draws));
     let bytes = 800_000 + draws.below(500_000) as usize;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::scenario::{Act, DiskFault, Expect, Scenario};
 use cluster_types::seed::Draws;
 
-use super::super::{Act, DiskFault, Expect, Scenario};
 use super::{few, ms, one_of, secs, settled, some_of};
-use crate::net::LinkModel;
 
 fn crash_is_known(expect: &mut Expect) {
     expect.crash_known_within_ms = Some(7_000);

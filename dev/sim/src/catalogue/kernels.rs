@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use cluster_testkit::scenario::{Act, Scenario};
 use cluster_types::seed::Draws;
 
-use super::super::{Act, Scenario};
 use super::{few, ms, one_of, secs, settled, some_of};
 
 fn with_lifelines() -> Scenario {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use cluster_testkit::net::{Latency, LinkModel};
+use cluster_testkit::scenario::{Act, Limits, Scenario};
 use cluster_types::seed::Draws;
 
-use super::super::{Act, Limits, Scenario};
 use super::{ms, one_of, secs, settled};
-use crate::net::{Latency, LinkModel};
 
 /// Three to six nodes.
 const fn very_few(draws: &mut Draws) -> usize {
@@ -36,12 +36,10 @@ fn with_bursts(mut scenario: Scenario, draws: &mut Draws, nodes: usize, messages
 /// to free one.
 pub(super) fn full_pools(draws: &mut Draws) -> Scenario {
     let nodes = 4 + draws.below(3) as usize;
-    let limits = Limits {
-        links: Some(1 + draws.below(2) as usize),
-        idle_ms: (draws.below(2) == 0).then_some(3_000),
-        handling_ms: Some(draws.below(1_500)),
-        ..Limits::default()
-    };
+    let mut limits = Limits::default();
+    limits.links = Some(1 + draws.below(2) as usize);
+    limits.idle_ms = (draws.below(2) == 0).then_some(3_000);
+    limits.handling_ms = Some(draws.below(1_500));
     let scenario = Scenario { limits, ..Scenario::new("").cluster(nodes) };
     with_bursts(scenario, draws, nodes, 10, secs(40)).then_quiet(secs(60)).expecting(|e| e.calm = true)
 }
@@ -50,13 +48,11 @@ pub(super) fn full_pools(draws: &mut Draws) -> Scenario {
 /// leaves.
 pub(super) fn full_queues(draws: &mut Draws) -> Scenario {
     let nodes = very_few(draws);
-    let limits = Limits {
-        queue: Some(4),
-        refuse: draws.below(2) == 0,
-        requests: Some(1),
-        handling_ms: Some(100 + draws.below(1_000)),
-        ..Limits::default()
-    };
+    let mut limits = Limits::default();
+    limits.queue = Some(4);
+    limits.refuse = draws.below(2) == 0;
+    limits.requests = Some(1);
+    limits.handling_ms = Some(100 + draws.below(1_000));
     let scenario = Scenario { limits, ..Scenario::new("").cluster(nodes) };
     let mut scenario = with_bursts(scenario, draws, nodes, 60, secs(40));
     for _ in 0..6 {
@@ -75,7 +71,8 @@ pub(super) fn full_queues(draws: &mut Draws) -> Scenario {
 /// longer than the time it gets to finish.
 pub(super) fn crossed(draws: &mut Draws) -> Scenario {
     let nodes = very_few(draws);
-    let limits = Limits { handling_ms: Some(11_000), ..Limits::default() };
+    let mut limits = Limits::default();
+    limits.handling_ms = Some(11_000);
     let latency = Latency::Constant(ms(5 + draws.below(40)));
     let mut scenario =
         Scenario { limits, ..Scenario::new("").cluster(nodes).over(LinkModel::lan().with_latency(latency)) };

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use cluster_testkit::net::{Bandwidth, Burst, Latency, LinkModel};
+use cluster_testkit::scenario::{Act, PathFault, Scenario};
 use cluster_types::seed::Draws;
 
-use super::super::{Act, PathFault, Scenario};
 use super::{few, ms, one_of, others, secs, settled, some_of};
-use crate::net::{Bandwidth, Burst, Latency, LinkModel};
 
 /// The time within which all nodes see each other again after a heal.
 const REUNITED: Duration = secs(45);

@@ -1,12 +1,12 @@
 //! Faults of processes that survive them: pauses, starved processors and changed clocks; also, all faults at once.
 
+use cluster_testkit::internal::{swarm_faults, swarm_links};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::scenario::{Act, Scenario};
+use cluster_types::Seed;
 use cluster_types::seed::Draws;
 
-use cluster_types::Seed;
-
-use super::super::{Act, Scenario, swarm};
 use super::{few, ms, one_of, secs, settled, some_of};
-use crate::net::LinkModel;
 
 pub(super) fn pauses(draws: &mut Draws) -> Scenario {
     let nodes = few(draws);
@@ -106,11 +106,11 @@ pub(super) fn blocked_application(draws: &mut Draws) -> Scenario {
 pub(super) fn everything(draws: &mut Draws) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
-    scenario = scenario.over(swarm::links(draws));
+    scenario = scenario.over(swarm_links(draws));
     let begin = settled(draws);
     let end = begin + secs(45);
     // The network faults overlap with all other faults.
-    let scenario = swarm::faults(scenario, Seed::new(draws.below(u64::MAX)), begin..end);
+    let scenario = swarm_faults(scenario, Seed::new(draws.below(u64::MAX)), begin..end);
     scenario.at(end, Act::Links(LinkModel::lan())).then_quiet(secs(60))
 }
 

@@ -1,8 +1,8 @@
 //! Services that nodes depend on: address translation, certificates that expire and name resolution.
 
+use cluster_testkit::scenario::{Act, Limits, NameFault, Scenario};
 use cluster_types::seed::Draws;
 
-use super::super::{Act, Limits, NameFault, Scenario};
 use super::{few, ms, one_of, secs, settled};
 
 /// QUIC moves a link to the new address with the next packet. No member may be declared failed.
@@ -53,7 +53,8 @@ pub(super) fn expiry(draws: &mut Draws) -> Scenario {
 /// All nodes renew their certificates in time, and no node loses a link before it has a replacement.
 pub(super) fn short_lived(draws: &mut Draws) -> Scenario {
     let nodes = few(draws);
-    let limits = Limits { certificate_grace_ms: Some(draws.below(5_000)), ..Limits::default() };
+    let mut limits = Limits::default();
+    limits.certificate_grace_ms = Some(draws.below(5_000));
     let mut scenario = Scenario { limits, ..Scenario::new("").cluster(nodes) };
     let began = settled(draws);
     for node in 0..nodes {

@@ -1,8 +1,8 @@
 //! Clusters that form.
 
+use cluster_testkit::scenario::{Act, Scenario};
 use cluster_types::seed::Draws;
 
-use super::super::{Act, Scenario};
 use super::{few, ms, one_of, secs, settled};
 
 /// All nodes start within half a second and join through the first.

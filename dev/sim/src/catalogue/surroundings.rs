@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use cluster_testkit::net::{Latency, LinkModel};
+use cluster_testkit::scenario::{Act, Scenario};
 use cluster_types::Seed;
 
-use super::super::{Act, Scenario};
 use super::{Entry, ms};
-use crate::net::{Latency, LinkModel};
 
 /// One-way latencies in milliseconds: within a rack, a building, a city and a continent. Paths around the world are
 /// left out, because some operations take longer on them than promised so far (docs/dev/corner-cases.md).
@@ -30,7 +30,7 @@ pub(super) fn draw(entry: &Entry, scenario: &mut Scenario, seed: Seed) {
     let costs = scenario.expect.bytes_per_s_max.is_some();
     scenario.shuffled = !entry.large && seed.below(2, 2) == 0;
     // If handling a message takes longer than its deadline, a queue of them cannot finish in time.
-    let handled = scenario.limits.handling() < HANDLED_WITHIN;
+    let handled = ms(scenario.limits.handling_ms.unwrap_or(0)) < HANDLED_WITHIN;
     // A load brings its own traffic, with deadlines that allow for the wait.
     let loaded = scenario.steps.iter().any(|step| matches!(step.act, Act::Saturate { .. }));
     scenario.traffic = short && !entry.large && !costs && handled && !loaded;

@@ -1,9 +1,10 @@
 //! Working clusters with several faults at the same time.
 
+use cluster_testkit::internal::swarm_faults_up_to;
+use cluster_testkit::scenario::Scenario;
 use cluster_types::Seed;
 use cluster_types::seed::Draws;
 
-use super::super::{Scenario, swarm};
 use super::{few, secs, settled};
 
 /// Enough time for the slowest promise: the reconnector's back-off, then the exchange of member lists.
@@ -15,7 +16,7 @@ const LASTING_MAX_MS: u64 = 63_000;
 fn over(draws: &mut Draws, nodes: usize) -> Scenario {
     let begin = settled(draws);
     let scenario = Scenario::new("").cluster(nodes);
-    swarm::faults_up_to(scenario, Seed::new(draws.below(u64::MAX)), begin..begin + secs(80), LASTING_MAX_MS)
+    swarm_faults_up_to(scenario, Seed::new(draws.below(u64::MAX)), begin..begin + secs(80), LASTING_MAX_MS)
         .then_quiet(QUIET)
 }
 

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
-use cluster_testkit::returns::Absence;
+use cluster_sim::returns::Absence;
 use cluster_testkit::scenario::PathFault;
 use cluster_testkit::world::name_of;
 use cluster_testkit::{EngineWorld, WorldConfig};

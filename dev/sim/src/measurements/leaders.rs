@@ -1,6 +1,6 @@
 //! Every short schedule of faults, on clusters that elect a leader and keep their standing.
 
-use cluster_testkit::leaders::{Majority, PACES, Schedule, Trial};
+use cluster_sim::leaders::{Majority, PACES, Schedule, Trial};
 
 use super::batch::run;
 

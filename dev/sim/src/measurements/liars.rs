@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_gossip::SwimConfig;
 #[cfg(feature = "planted")]
 use cluster_manager::{ClusterConfig, Profile};
-use cluster_testkit::liars::{Outcome, run_world};
+use cluster_sim::liars::{Outcome, run_world};
 
 use super::batch::run;
 
@@ -66,7 +66,7 @@ pub(crate) fn liars(jobs: usize, base: u64, seeds: usize, plant: Option<&str>) -
 pub(super) fn config(plant: Option<&str>) -> Result<SwimConfig, String> {
     let mut config = ClusterConfig::new(Profile::Lan);
     let Some(name) = plant else { return Ok(config.swim) };
-    cluster_testkit::planted::plant(name, &mut config);
+    cluster_sim::bugs::plant(name, &mut config);
     if config.swim.bug.is_none() {
         return Err(format!("{name:?} is not a planted bug of the core"));
     }

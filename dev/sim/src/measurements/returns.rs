@@ -1,6 +1,6 @@
 //! Thousands of clusters in which some nodes are away, and return.
 
-use cluster_testkit::returns::run_world;
+use cluster_sim::returns::run_world;
 
 use super::batch::run;
 

@@ -1,6 +1,6 @@
 //! Thousands of clusters whose nodes ask for their own standing.
 
-use cluster_testkit::standings::{Outcome, Partitions, run_world};
+use cluster_sim::standings::{Outcome, Partitions, run_world};
 
 use super::batch::run;
 use super::liars::config;

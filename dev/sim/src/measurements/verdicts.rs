@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use cluster_testkit::leaders::Schedule;
+use cluster_sim::leaders::Schedule;
+use cluster_sim::verdicts::{PACES, scenario};
 use cluster_testkit::scenario::{Level, Saved};
-use cluster_testkit::verdicts::{PACES, scenario};
 
 use super::batch::run;
 

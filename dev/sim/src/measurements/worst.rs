@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
-use cluster_testkit::returns::Absence;
+use cluster_sim::returns::Absence;
 
 use super::batch::{run, worlds_of};
 use crate::measure::{Day, Path, Trouble, run_world, worst_days};

@@ -1,7 +1,7 @@
 //! All schedules of up to two steps on three nodes. `cargo xtask sim leaders` plays three steps on two to five.
 
 use cluster_lease::planted::Bug;
-use cluster_testkit::leaders::{Majority, PACES, Schedule, Step, Trial};
+use cluster_sim::leaders::{Majority, PACES, Schedule, Step, Trial};
 
 fn first_finding(trial: &Trial, nodes: usize) -> Option<String> {
     Schedule::all(nodes, 2).iter().find_map(|schedule| trial.play(schedule).err())

@@ -2,7 +2,7 @@
 //! clusters.
 
 use cluster_gossip::SwimConfig;
-use cluster_testkit::liars::run_world;
+use cluster_sim::liars::run_world;
 
 #[test]
 fn no_lie_fails_an_honest_member_nor_takes_its_name() {
@@ -22,7 +22,7 @@ fn no_lie_fails_an_honest_member_nor_takes_its_name() {
 #[test]
 fn each_mistake_that_believes_a_liar_is_found() {
     use cluster_gossip::planted::Bug;
-    use cluster_testkit::planted::FOR_LIARS;
+    use cluster_sim::bugs::FOR_LIARS;
     for (bug, shows, first) in [
         (Bug::BelievesVotes, "declared", 560),
         (Bug::BelievesLeaves, "to have left", 1),

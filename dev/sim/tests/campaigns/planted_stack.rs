@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use cluster_manager::planted::Bug as LoopBug;
 use cluster_pool::planted::Bug as PoolBug;
+use cluster_sim::bugs::{SHOWN, Shown, plant};
+use cluster_sim::catalogue::entry;
 use cluster_testkit::Trace;
-use cluster_testkit::planted::{SHOWN, Shown, plant};
 use cluster_testkit::play::run_configured;
-use cluster_testkit::scenario::{Level, entry};
+use cluster_testkit::scenario::Level;
 use cluster_testkit::world::stack::Configure;
 
 /// The number of seeds of each scenario that may be needed.

@@ -1,10 +1,11 @@
 //! Seeds and enumerated schedules that have broken a promise, by the kind of fault that each shows.
 
-use cluster_testkit::leaders::Schedule;
-use cluster_testkit::leaders::Step::{self, Cut, Kill, Leave, Pause, Restart};
+use cluster_sim::catalogue::entry;
+use cluster_sim::leaders::Schedule;
+use cluster_sim::leaders::Step::{self, Cut, Kill, Leave, Pause, Restart};
+use cluster_sim::verdicts::{PACES, scenario};
 use cluster_testkit::play::run;
-use cluster_testkit::scenario::{Level, entry};
-use cluster_testkit::verdicts::{PACES, scenario};
+use cluster_testkit::scenario::Level;
 
 #[track_caller]
 fn holds(name: &str, level: Level, seeds: &[u64]) {

@@ -2,7 +2,7 @@
 //! thousand such clusters.
 
 use cluster_gossip::SwimConfig;
-use cluster_testkit::standings::{Partitions, run_world};
+use cluster_sim::standings::{Partitions, run_world};
 
 #[test]
 fn members_in_good_standing_never_declare_each_other_failed() {

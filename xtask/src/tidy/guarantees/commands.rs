@@ -13,7 +13,7 @@ use crate::cli::{Cli, Task};
 use crate::{bench, integration, mutants, sim};
 
 /// Where the names of the simulated scenarios are defined.
-const SCENARIOS: &str = "crates/cluster-testkit/src/scenario";
+const SCENARIOS: &str = "dev/sim/src/catalogue.rs";
 
 /// Permitted commands other than our own tasks, word for word.
 const OTHERS: [&str; 3] = [
