@@ -59,9 +59,13 @@ fn batches(root: &Path) -> Result<BTreeMap<String, Batch>, String> {
         }
         let tests = tests_in(&text).map_err(|why| format!("{file}: {why}"))?;
         let [within, package, folder, first, ..] = file.split('/').collect::<Vec<_>>()[..] else { continue };
+        let first = first.trim_end_matches(".rs");
+        let src = root.join(within).join(package).join("src");
+        let is_in_program =
+            fs::read_to_string(src.join("main.rs")).is_ok_and(|it| it.contains(&format!("mod {first};")));
         let target = match folder {
-            "tests" => format!("--test={}", first.trim_end_matches(".rs")),
-            _ if root.join(within).join(package).join("src/lib.rs").exists() => "--lib".into(),
+            "tests" => format!("--test={first}"),
+            _ if src.join("lib.rs").exists() && !is_in_program => "--lib".into(),
             _ => "--bins".into(),
         };
         let manifest = root.join(within).join(package).join("Cargo.toml");
@@ -123,5 +127,6 @@ mod finding {
         let Batch { packages, tests } = &batches["--test=it"];
         assert!(packages.contains("systems") && tests.contains("no_number_is_given_twice"));
         assert!(batches["--lib"].tests.contains("five_voters_never_elect_two"));
+        assert!(batches["--bins"].packages.contains("cluster-sim"), "it has a library too");
     }
 }
