@@ -21,9 +21,9 @@ const ALONE: [(&str, &[&str]); 29] = [
     ("cluster-transport", &[]),
     ("cluster-transport", &["--features", "mock,qlog"]),
     ("cluster-pool", &[]),
-    ("cluster-pool", &["--features", "mock,qlog,planted"]),
+    ("cluster-pool", &["--features", "mock,qlog"]),
     ("cluster-manager", &[]),
-    ("cluster-manager", &["--features", "mock,planted,qlog,dns"]),
+    ("cluster-manager", &["--features", "mock,qlog,dns"]),
     ("cluster-admin", &[]),
     ("cluster-agent", &[]),
     ("cluster-agent", &["--features", "full"]),
@@ -37,7 +37,7 @@ const ALONE: [(&str, &[&str]); 29] = [
     ("cluster-durable", &["--features", "tool"]),
     ("cluster-raft", &[]),
     ("cluster-testkit", &[]),
-    ("cluster-testkit", &["--features", "mocks,planted"]),
+    ("cluster-testkit", &["--features", "mocks"]),
 ];
 
 pub(crate) fn run_all(root: &Path) -> Outcome {

@@ -120,17 +120,15 @@ fn systems(root: &Path) -> Outcome {
 /// Also builds the agent with the bugs, to show that they would be found.
 fn symbols(root: &Path) -> Outcome {
     let agent = crate::target(root).join("release/cluster");
-    for (features, expected) in [
-        ("cluster-manager/planted", &["cluster_gossip", "cluster_lease", "cluster_manager", "cluster_pool"][..]),
-        ("", &[]),
-    ] {
-        run(root, "cargo", &["build", "--release", "--quiet", "--package", "cluster-agent", "--features", features])?;
+    let build = ["build", "--release", "--quiet", "--package", "cluster-agent"];
+    for (more, is_expected) in
+        [(&["--package=cluster-sites", "--features=cluster-sites/planted"][..], true), (&[], false)]
+    {
+        run(root, "cargo", &[&build, more].concat())?;
         let symbols = output(root, "nm", &["--demangle", text_of(&agent)?])?;
-        let names = symbols.split_whitespace().filter_map(|word| word.split_once("::planted::take_effect"));
-        let mut found: Vec<&str> = names.map(|(name, _)| name).collect();
-        found.sort_unstable();
-        if found != expected {
-            return Err(format!("with features {features:?}, bugs can be planted in {found:?}; expected {expected:?}"));
+        if symbols.contains("cluster_sites::planting::take_effect") != is_expected {
+            let can = if is_expected { "cannot" } else { "can" };
+            return Err(format!("with the arguments {more:?}, bugs {can} be planted in the agent"));
         }
     }
     Ok(())

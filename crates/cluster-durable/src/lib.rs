@@ -18,7 +18,6 @@ mod entity;
 mod error;
 mod node;
 mod owner;
-mod planted;
 mod readiness;
 mod settings;
 pub mod store;
@@ -36,8 +35,5 @@ pub use entity::{Entity, Turn};
 pub use error::DurableError;
 #[cfg(feature = "node")]
 pub use node::start::{start, start_with};
-#[cfg(feature = "planted")]
-#[doc(hidden)]
-pub use planted::Bug;
 pub use readiness::StoreReadiness;
 pub use settings::Settings;

@@ -6,10 +6,8 @@
 //! `node/opening.rs` applies `arbiter`, `readiness` and `waits_for_store`, and passes the settings on as
 //! `GroupContext::settings`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::planted::Bug;
 use crate::readiness::StoreReadiness;
 use crate::store::Arbiter;
 
@@ -89,8 +87,6 @@ pub struct Settings {
     pub arbiter: Option<Arbiter>,
     /// Whether a node with several stores stays ready while it cannot use this group's. Default: it does not.
     pub readiness: StoreReadiness,
-    /// A planted bug stays active for as long as this handle or a clone of it lives.
-    _planted: Option<Arc<Bug>>,
 }
 
 impl Default for Settings {
@@ -105,7 +101,6 @@ impl Default for Settings {
             waits_for_store: false,
             arbiter: None,
             readiness: StoreReadiness::Required,
-            _planted: None,
         }
     }
 }
@@ -117,12 +112,5 @@ impl Settings {
             Self { messages_at_once: 0, .. } => Err("messages_at_once must be at least 1".into()),
             _ => Ok(()),
         }
-    }
-
-    /// Plants a bug in this thread's simulated world, for as long as these settings are in use.
-    #[cfg(feature = "planted")]
-    #[doc(hidden)]
-    pub fn plant(&mut self, bug: Option<Bug>) {
-        self._planted = crate::planted::plant(bug);
     }
 }

@@ -52,6 +52,7 @@ use clap::parser::ValueSource;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use cluster_manager::pool::in_words;
 use cluster_manager::shards::SHARDS_MAX;
+use cluster_sites::internal::{Bug, PLANTING};
 
 /// Creates, backs up, restores and moves a store of durable state
 #[derive(Debug, Parser)]
@@ -257,6 +258,8 @@ pub fn main() -> ExitCode {
         let log = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(io::stderr);
         log.with_ansi(false).log_internal_errors(false).without_time().with_target(false).init();
     }
+    // A test cannot reach this process's thread.
+    let _planted = (PLANTING && std::env::var_os("PLANTED_TRUSTS_PHASE").is_some()).then(|| Bug::TrustsPhase.plant());
     let outcome = match (command, store) {
         (Command::Verify { file }, _) => listing::verify(&file),
         (Command::OnStore(command), Some(url)) => {

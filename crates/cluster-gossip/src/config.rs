@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use cluster_failure::{ConfigError, PauseBudget};
 
-use crate::planted::Bug;
-
 /// How many observers each member has, and about how many members each node observes: the monitoring graph's K.
 pub const OBSERVERS: usize = 10;
 
@@ -63,10 +61,6 @@ pub struct SwimConfig {
     /// How long to ignore a member that keeps sending malformed or impossible claims. Default 60 s. Its signs of life,
     /// and what it says about itself, always count.
     pub mute: Duration,
-    /// The planted bug, if any: a test of the tests.
-    #[cfg(feature = "planted")]
-    #[doc(hidden)]
-    pub bug: Option<Bug>,
 }
 
 /// Which [`ProbePlan`](crate::ProbePlan) to use.
@@ -121,18 +115,6 @@ impl SwimConfig {
         }
     }
 
-    /// Whether a bug is planted.
-    #[cfg(feature = "planted")]
-    pub(crate) fn has(&self, bug: Bug) -> bool {
-        bug.is(self.bug)
-    }
-
-    /// No bug is planted.
-    #[cfg(not(feature = "planted"))]
-    pub(crate) const fn has(&self, _bug: Bug) -> bool {
-        false
-    }
-
     /// On a local network, the failure timeout P is 6.3 s, and each member is probed once a second.
     #[must_use]
     pub const fn lan() -> Self {
@@ -166,8 +148,6 @@ impl SwimConfig {
             plan: PlanKind::Rings,
             reap_after: Duration::from_secs(72 * 60 * 60),
             mute: Duration::from_secs(60),
-            #[cfg(feature = "planted")]
-            bug: None,
         }
     }
 

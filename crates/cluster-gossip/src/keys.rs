@@ -21,8 +21,6 @@ mod inbox;
 mod member;
 mod neighbours;
 mod outbox;
-#[cfg_attr(not(feature = "planted"), doc(hidden))]
-pub mod planted;
 mod replica;
 mod signed;
 mod source;

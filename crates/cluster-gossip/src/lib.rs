@@ -27,8 +27,6 @@ pub mod health;
 pub mod keys;
 #[doc(hidden)]
 pub mod plan;
-#[doc(hidden)]
-pub mod planted;
 mod proof;
 #[doc(hidden)]
 pub mod registry;

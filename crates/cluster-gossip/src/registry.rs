@@ -10,6 +10,7 @@ mod table;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster_sites::planted;
 use cluster_types::limits::EVENT_RING_LEN;
 use cluster_types::sync::Mutex;
 use cluster_types::{Claim, Event, EventBus, EventKind, Evidence, Instant, Member, NodeId, State, Subscription};
@@ -83,8 +84,6 @@ pub struct SharedNodeRegistry {
     verdicts: Arc<Mutex<BTreeMap<NodeId, Event>>>,
     /// How many events were published since the start, by name. Locked only to count or to read.
     counts: Arc<Mutex<BTreeMap<&'static str, u64>>>,
-    #[cfg(feature = "planted")]
-    bug: Option<crate::planted::Bug>,
 }
 
 impl SharedNodeRegistry {
@@ -97,28 +96,7 @@ impl SharedNodeRegistry {
             silent: EventBus::new((), SILENT_RING_LEN),
             verdicts: Arc::default(),
             counts: Arc::default(),
-            #[cfg(feature = "planted")]
-            bug: None,
         }
-    }
-
-    /// The same registry with a planted bug: a test of the tests.
-    #[cfg(feature = "planted")]
-    #[must_use]
-    #[doc(hidden)]
-    pub const fn with_bug(mut self, bug: Option<crate::planted::Bug>) -> Self {
-        self.bug = bug;
-        self
-    }
-
-    #[cfg(feature = "planted")]
-    fn loses_events(&self) -> bool {
-        crate::planted::Bug::EventsLost.is(self.bug)
-    }
-
-    #[cfg(not(feature = "planted"))]
-    const fn loses_events(&self) -> bool {
-        false
     }
 
     /// Merges one statement, then publishes and returns the events that it causes.
@@ -138,7 +116,7 @@ impl SharedNodeRegistry {
             if holds(table) {
                 (published, silent) = merge(&self.own, table, now, statement);
             }
-            if self.loses_events() {
+            if planted!(EventsLost) {
                 published.retain(|kind| !matches!(kind, EventKind::Updated(_) | EventKind::Left(_)));
             }
             published.iter().map(|kind| Event { at: now, kind: kind.clone() }).collect::<Vec<_>>()

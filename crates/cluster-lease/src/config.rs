@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_types::Instant;
 
-use crate::planted::Bug;
 use crate::roster::Roster;
 
 /// The shortest time between renewals: less would keep the driver busy.
@@ -31,9 +31,6 @@ pub struct LeaseConfig {
     /// Whether the driver never confirms a voter's record, because it has nowhere to keep it. The others then do not
     /// change to a roster whose majority needs this node.
     pub cannot_vote: bool,
-    /// A planted bug.
-    #[doc(hidden)]
-    pub bug: Option<Bug>,
 }
 
 impl LeaseConfig {
@@ -41,7 +38,7 @@ impl LeaseConfig {
     #[must_use]
     pub fn new(term: Duration) -> Self {
         let retry = (term / 1_000).max(Duration::from_millis(2));
-        Self { term, renewals: 8, retry, drift_one_in: 100, cannot_vote: false, bug: None }
+        Self { term, renewals: 8, retry, drift_one_in: 100, cannot_vote: false }
     }
 
     /// The nearest settings with which a lease neither overflows, divides by zero nor repeats a step without a pause.
@@ -55,10 +52,6 @@ impl LeaseConfig {
             drift_one_in: self.drift_one_in.max(1),
             ..self
         }
-    }
-
-    pub(crate) fn has(&self, bug: Bug) -> bool {
-        bug.is(self.bug)
     }
 
     pub(crate) fn renewal(&self) -> Duration {
@@ -77,14 +70,14 @@ impl LeaseConfig {
 
     /// How much of a grant its holder may count on.
     pub(crate) fn usable(&self, granted: Duration) -> Duration {
-        if self.has(Bug::IgnoresDrift) { granted } else { granted - granted / self.drift_one_in }
+        if planted!(IgnoresDrift) { granted } else { granted - granted / self.drift_one_in }
     }
 
     /// Until when a majority of the roster lasts, given until when each of some voters does.
     pub(crate) fn majority_until(&self, roster: &Roster, each: impl Iterator<Item = Instant>) -> Instant {
         let mut each: Vec<Instant> = each.collect();
         each.sort_unstable_by(|a, b| b.cmp(a));
-        let needed = roster.majority() - usize::from(self.has(Bug::MinorityElects));
+        let needed = roster.majority() - usize::from(planted!(MinorityElects));
         each.get(needed.saturating_sub(1)).copied().unwrap_or(Instant::ORIGIN)
     }
 }

@@ -11,12 +11,12 @@ pub(crate) mod reports;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_types::{Instant, NodeId};
 
 use crate::config::LeaseConfig;
 use crate::message::{Era, Record, Status};
 use crate::packet::Presence;
-use crate::planted::Bug;
 use crate::roster::Roster;
 use adoption::Adoption;
 use reports::{Report, Reports};
@@ -132,7 +132,7 @@ impl History {
     /// When the grants of this node's former process must have ended.
     pub(crate) fn votes_from(&self) -> Instant {
         let longest = self.era().map_or(self.config.term, |era| era.longest);
-        self.started + if self.config.has(Bug::GrantsAfterRestart) { Duration::ZERO } else { longest }
+        self.started + if planted!(GrantsAfterRestart) { Duration::ZERO } else { longest }
     }
 
     pub(crate) fn abstention(&self, now: Instant) -> Option<Abstention> {
@@ -148,7 +148,7 @@ impl History {
     }
 
     fn is_in_doubt(&self) -> bool {
-        self.wish.is_some() && !self.is_confirmed && !self.config.has(Bug::TrustsLostRecord)
+        self.wish.is_some() && !self.is_confirmed && !planted!(TrustsLostRecord)
     }
 
     pub(crate) fn is_era_saved(&self) -> bool {
@@ -215,7 +215,7 @@ impl History {
             era: self.saved.era.clone(),
             next: self.saved.pledge.clone().or_else(|| self.wish.clone()),
             is_pledged,
-            is_quiet: is_pledged && (has_no_grants || self.config.has(Bug::ChangesAtOnce)),
+            is_quiet: is_pledged && (has_no_grants || planted!(ChangesAtOnce)),
             term: self.config.term,
             floor: 0,
             wants_reply: false,
@@ -241,8 +241,8 @@ impl History {
     /// Adopts an era, pledges or begins an era, as far as the reports allow.
     pub(crate) fn decide(&mut self, now: Instant, has_quorum: bool) {
         self.reports.outdate(now - self.config.freshness());
-        let Self { started, own, config, wish, record, reports, .. } = &*self;
-        let adoption = Adoption { now, started: *started, own, config, wish: wish.as_ref(), record, reports };
+        let Self { started, own, wish, record, reports, .. } = &*self;
+        let adoption = Adoption { now, started: *started, own, wish: wish.as_ref(), record, reports };
         if let Some(era) = adoption.choose().cloned() {
             self.enter(era);
         }

@@ -4,6 +4,7 @@ mod dispatch;
 
 use std::collections::{BTreeSet, VecDeque};
 
+use cluster_sites::planted;
 use cluster_types::{Instant, Life, NodeId};
 
 use crate::campaign::Held;
@@ -13,7 +14,6 @@ use crate::exchange::StatusExchange;
 use crate::journal::{Decision, Outcome};
 use crate::message::{Name, Record};
 use crate::packet::Packet;
-use crate::planted::Bug;
 use crate::recovery::{Recovery, RecoveryError};
 use crate::roster::Roster;
 use crate::view::View;
@@ -43,7 +43,7 @@ impl Lease {
     pub fn new(own: NodeId, life: Life, config: LeaseConfig, saved: Record, now: Instant) -> Self {
         let config = config.bounded();
         let mut voter = Voter::new(life, config);
-        voter.floors.note(if config.has(Bug::ForgetsTokens) { 0 } else { saved.ceiling });
+        voter.floors.note(if planted!(ForgetsTokens) { 0 } else { saved.ceiling });
         voter.floors.bind();
         Self {
             deadline: if saved.era.is_some() { now } else { Instant::END },

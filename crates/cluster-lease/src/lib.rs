@@ -25,8 +25,6 @@ mod model;
 mod packet;
 mod page;
 mod part;
-#[doc(hidden)]
-pub mod planted;
 mod quorum;
 mod recovery;
 mod roster;

@@ -9,10 +9,10 @@ mod scenarios;
 mod succession;
 mod world;
 
+use cluster_sites::internal::Bug;
 use stateright::{Checker, Model, Property};
 
 use crate::Roster;
-use crate::planted::Bug;
 use outside_tools::{first_of, sized};
 use world::{Fault, Nodes, Setup, World};
 
@@ -29,6 +29,8 @@ struct Leases {
     faults: u8,
     /// The ticks within which they happen.
     window: u8,
+    /// Planted for each step, because the checker takes them on threads of its own.
+    bug: Option<Bug>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -51,6 +53,7 @@ impl Model for Leases {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
+        let _planted = self.bug.map(Bug::plant);
         let mut world = World::new(&self.setup);
         if self.is_established {
             world.elect_first();
@@ -70,6 +73,7 @@ impl Model for Leases {
     }
 
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
+        let _planted = self.bug.map(Bug::plant);
         let mut next = state.clone();
         match action {
             Action::Step => next.ticks += u8::from(next.world.step()),
@@ -129,8 +133,8 @@ impl Leases {
         kinds.extend([0, 1].into_iter().flat_map(|i| [Fault::Lose(i), Fault::Pause(i), Fault::Drift(i)]));
         kinds.extend([Fault::Repeat, Fault::Delay, Fault::Resign, Fault::Change(all), Fault::Change(all - 1)]);
         let rosters = vec![roster(first); nodes];
-        let setup = Setup { rosters, second: roster(second), has_disks: true, slow: None, bug: None };
-        Self { setup, is_established: true, kinds, faults, window: 1 }
+        let setup = Setup { rosters, second: roster(second), has_disks: true, slow: None };
+        Self { setup, is_established: true, kinds, faults, window: 1, bug: None }
     }
 
     /// Three voters, of which two are replaced: the majorities of the two rosters need not meet.
@@ -221,8 +225,7 @@ fn the_checker_finds_each_planted_bug() {
             (Bug::EndorsesAnyone, ONE_VIEW),
         ],
     ) {
-        let mut model = Leases::three(2);
-        model.setup.bug = Some(bug);
+        let model = Leases { bug: Some(bug), ..Leases::three(2) };
         let found = stateright::HasDiscoveries::AnyOf([broken].into());
         let checker = model.checker().finish_when(found).spawn_bfs().join();
         assert!(checker.discovery(broken).is_some(), "{bug:?}");

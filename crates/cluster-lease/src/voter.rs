@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_types::{Instant, Life, NodeId};
 
 use crate::agenda::{Agenda, Changes};
@@ -18,7 +19,6 @@ use crate::limits::NAMES_MAX;
 use crate::message::{Ack, Ask, Claim, Name, Stamp, Vote};
 use crate::packet::{Packet, Remark, Ticket};
 use crate::part::Part;
-use crate::planted::Bug;
 use endorsements::{Endorsement, Endorsements};
 use floors::Floors;
 use queues::Queues;
@@ -199,7 +199,7 @@ impl Voter {
         let wanted = ask.leaves_out.zip(until).filter(|_| !term.is_zero() && limits.bit != 0);
         let endorsement = wanted
             .map(|(leaves_out, until)| Endorsement { era: ask.era, bit: limits.bit, leaves_out, until })
-            .filter(|wanted| self.config.has(Bug::EndorsesAnyone) || self.endorsements.allows(&asker, wanted));
+            .filter(|wanted| planted!(EndorsesAnyone) || self.endorsements.allows(&asker, wanted));
         endorsement.into_iter().for_each(|endorsement| self.endorsements.insert(&asker, endorsement));
         let answers = ask.claims.into_iter().zip(tickets).filter(|_| !term.is_zero()).map(|(claim, ticket)| {
             let (vote, remark) = self.answer(now, &asker, &claim, ticket, limits.ceiling);
@@ -280,7 +280,7 @@ impl Voter {
         // The release of an earlier claim may be late. That one may have been a term.
         self.release(now, asker, &Claim { name: name.clone(), token: claim.token.saturating_sub(1), is_held: true });
         self.queues.set_ticket(asker, name, ticket.number);
-        let is_other_layout = !self.config.has(Bug::IgnoresLayouts)
+        let is_other_layout = !planted!(IgnoresLayouts)
             && Part::of(name).is_some_and(|part| self.layout_of(&part).is_some_and(|layout| layout != part.layout));
         let vote = if is_other_layout { Vote::Yield } else { self.vote(asker, claim, ticket, ceiling) };
         if vote != Vote::Granted {

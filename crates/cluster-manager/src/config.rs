@@ -18,7 +18,6 @@ use cluster_types::{Blame, Blamed, Facts, Metadata, MetadataError, Seed};
 use humantime::format_duration;
 use serde::{Deserialize, Deserializer};
 
-use crate::planted::Bug;
 use readiness::Readiness;
 
 pub use file::{FileError, Tuning};
@@ -184,25 +183,9 @@ pub struct ClusterConfig {
     /// `feature_on` and `feature_off` report when all members support one. See
     /// [`features`](crate::ClusterBuilder::features).
     pub facts: Facts,
-    /// A bug to plant.
-    #[cfg(feature = "planted")]
-    #[doc(hidden)]
-    pub bug: Option<Bug>,
 }
 
 impl ClusterConfig {
-    /// The planted bug.
-    #[cfg(feature = "planted")]
-    pub(crate) const fn planted(&self) -> Option<Bug> {
-        self.bug
-    }
-
-    /// No bug can be planted in this build.
-    #[cfg(not(feature = "planted"))]
-    pub(crate) const fn planted(&self) -> Option<Bug> {
-        None
-    }
-
     /// The settings of a profile, bound to a free port of 127.0.0.1.
     #[must_use]
     pub fn new(profile: Profile) -> Self {
@@ -223,8 +206,6 @@ impl ClusterConfig {
             peers: PeerConfig::new(),
             metadata: Metadata::default(),
             facts: Facts::NONE,
-            #[cfg(feature = "planted")]
-            bug: None,
         }
     }
 

@@ -25,6 +25,7 @@ use cluster_failure::GapRule;
 use cluster_gossip::swim::LeaveProgress;
 use cluster_gossip::{ForgetError, RequestToken, SharedNodeRegistry};
 use cluster_pool::{ConnectionPool, Link, PoolEvent, Resolver, Spawner};
+use cluster_sites::planted;
 use cluster_types::{EventKind, Incarnation, Instant, Life, NodeId};
 use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio_util::task::TaskTracker;
@@ -35,7 +36,6 @@ use crate::joining::lookups::Lookups;
 use crate::machine::clock::Clock;
 use crate::machine::lifelines::OwnLifelines;
 use crate::machine::quota::Withheld;
-use crate::planted::Bug;
 use crate::services::keys::Keys;
 pub(crate) use command::{COMMANDS_MAX, Command};
 pub(crate) use join_progress::JoinProgress;
@@ -96,8 +96,6 @@ pub(crate) enum Ended {
 
 pub(crate) struct Driver {
     engine: Engine,
-    /// A planted bug.
-    bug: Option<Bug>,
     clock: Clock,
     standing: Arc<OwnStanding>,
     leases: LeaseKeeper,
@@ -139,7 +137,6 @@ pub(crate) struct Driver {
 /// What the loop is given at the start.
 pub(crate) struct DriverContext {
     pub(crate) engine: Engine,
-    pub(crate) bug: Option<Bug>,
     pub(crate) clock: Clock,
     pub(crate) standing: Arc<OwnStanding>,
     pub(crate) leases: LeaseKeeper,
@@ -170,7 +167,6 @@ impl Driver {
         let own = vec![vec![context.pool.local_addr().ip()], given];
         Self {
             engine: context.engine,
-            bug: context.bug,
             gap: GapRule::new(context.clock.now()),
             clock: context.clock,
             standing: context.standing,
@@ -232,7 +228,7 @@ impl Driver {
                 Input::PoolEnded => break Ended::Stopped,
                 Input::Command(command) => self.handle_command(now, command),
                 Input::Pool(event) => self.handle_pool(now, event),
-                Input::Answer(_) if self.has(Bug::LoseAnswers) => {}
+                Input::Answer(_) if planted!(LoseAnswers) => {}
                 Input::Answer((token, outcome)) => self.engine.handle_answer(now, token, outcome),
                 Input::Rival((addr, found)) => self.engine.handle_rival(now, addr, found),
                 Input::Kernel((node, life, Report::Ended(end))) => {
@@ -315,7 +311,7 @@ impl Driver {
             }
             Command::SetHealth(healthy) => self.engine.set_application_health(healthy),
             // The caller may have gone away.
-            Command::Leave { done, .. } if self.has(Bug::SkipLeave) => drop(done.send(LeaveProgress::default())),
+            Command::Leave { done, .. } if planted!(SkipLeave) => drop(done.send(LeaveProgress::default())),
             Command::Leave { back_within, done } => {
                 self.leaving = Some(done);
                 self.leave(now, back_within);
@@ -352,10 +348,6 @@ impl Driver {
             // Ends the loop in `run`.
             Command::Stop { .. } => {}
         }
-    }
-
-    fn has(&self, bug: Bug) -> bool {
-        bug.is(self.bug)
     }
 
     fn note(&self, now: Instant, kind: EventKind) {

@@ -23,8 +23,6 @@ pub mod engine;
 mod error;
 mod joining;
 mod machine;
-#[doc(hidden)]
-pub mod planted;
 mod problem;
 mod report;
 mod services;

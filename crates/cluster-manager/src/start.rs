@@ -242,7 +242,6 @@ pub(crate) fn assemble(
     };
     let mut driver = Driver::new(DriverContext {
         engine,
-        bug: base.config.planted(),
         clock: base.clock.clone(),
         standing: Arc::clone(&standing),
         leases,

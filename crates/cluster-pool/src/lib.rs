@@ -23,8 +23,6 @@ mod handler;
 pub mod link;
 mod message;
 pub mod peer;
-#[doc(hidden)]
-pub mod planted;
 pub mod pool;
 pub mod resolver;
 pub mod router;

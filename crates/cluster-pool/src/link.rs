@@ -56,7 +56,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::flow::finisher::Finisher;
 use crate::flow::read_budget::Sender;
-use crate::planted::Bug;
 use crate::wire::hello::Hello;
 pub(crate) use client_streams::StreamPermit;
 use clock::LinkClock;
@@ -125,9 +124,6 @@ struct Inner {
     unacknowledged: Unacknowledged,
     /// Locked for one read or write.
     lifeline: Mutex<LifelineState>,
-    bug: Option<Bug>,
-    /// Whether the bug `Bug::WritesStopHandlers` is planted.
-    writes_stop_handlers: bool,
 }
 
 /// What a pool gives a new link.
@@ -135,8 +131,6 @@ pub(crate) struct LinkOptions {
     pub(crate) winding_down: CancellationToken,
     pub(crate) credit: Credit,
     pub(crate) finisher: Finisher,
-    pub(crate) bug: Option<Bug>,
-    pub(crate) writes_stop_handlers: bool,
 }
 
 /// An authenticated connection to one life of a peer, after both hellos.
@@ -157,7 +151,7 @@ impl Link {
         remote: Hello,
         class: LinkClass,
         outbound: bool,
-        LinkOptions { winding_down, credit, finisher, bug, writes_stop_handlers }: LinkOptions,
+        LinkOptions { winding_down, credit, finisher }: LinkOptions,
     ) -> Self {
         let (dead, active, idle) = (AtomicBool::new(false), AtomicUsize::new(0), Notify::new());
         let since = Instant::now();
@@ -187,8 +181,6 @@ impl Link {
             writers: Writers::default(),
             unacknowledged: Unacknowledged::default(),
             lifeline: Mutex::new(LifelineState::Unwanted),
-            bug,
-            writes_stop_handlers,
         }))
     }
 
@@ -256,10 +248,6 @@ impl Link {
     /// Whether both ends are members. Only they limit requests by bytes instead of by number, and send stamps.
     pub(crate) fn is_between_members(&self) -> bool {
         !self.0.remote.client && self.0.credit.requester == Requester::Member
-    }
-
-    pub(crate) fn writes_stop_handlers(&self) -> bool {
-        self.0.writes_stop_handlers
     }
 
     pub(crate) fn finisher(&self) -> &Finisher {

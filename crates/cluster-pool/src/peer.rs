@@ -55,6 +55,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use cluster_sites::planted;
 use cluster_transport::transport::{CloseCode, LinkClass};
 use cluster_types::sync::Mutex;
 use cluster_types::{Life, NodeId, Seed};
@@ -77,7 +78,6 @@ pub use requests::exchange::Reply;
 
 use crate::flow::key_order::KeyOrder;
 use crate::link::Link;
-use crate::planted::Bug;
 use crate::pool::ConnectionPool;
 use crate::router::Router;
 use crate::sync::latest::Latest;
@@ -149,11 +149,11 @@ impl Peer {
         let of_names =
             node.as_str().bytes().fold(pool.life().get(), |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
         let mut config = PeerConfig { seed: Seed::new(config.seed).derive("peer", of_names).get(), ..config };
-        if pool.has(Bug::HandlersWaitToSend) {
+        if planted!(HandlersWaitToSend) {
             config.queue_len_max = 100;
         }
         let mut bounds = config.bounds();
-        bounds.is_per_lane &= !pool.has(Bug::LanesShareRoom);
+        bounds.is_per_lane &= !planted!(LanesShareRoom);
         let inbox = router.join_inbox(&node);
         let state = State {
             addr,
@@ -180,7 +180,7 @@ impl Peer {
             ended: Notify::new(),
             status: Latest::new(PeerState::Idle),
             events: broadcast::Sender::new(EVENTS_BEHIND_MAX),
-            admission: Admission::new(&config, pool.has(Bug::RequestsSharePermits)),
+            admission: Admission::new(&config),
             router: router.clone(),
             inbox,
             has_inbox: AtomicBool::new(true),

@@ -42,6 +42,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cluster_identity::{Credentials, ReloadError, Revocations};
+use cluster_sites::planted;
 use cluster_transport::spawn::{FallbackSpawner, RuntimeSpawner, Spawner};
 use cluster_transport::transport::{CloseCode, LinkClass, Transport};
 use cluster_types::sync::RwLock;
@@ -236,10 +237,6 @@ impl ConnectionPool {
         Arc::clone(self.0.links.as_ref().unwrap_or(&self.0.spawner))
     }
 
-    pub(crate) fn has(&self, bug: crate::planted::Bug) -> bool {
-        self.0.config.has(bug)
-    }
-
     /// Waits until there is a link of a shared class (control or data) to a peer, whichever side dials it. For any
     /// other class, this never returns.
     ///
@@ -297,7 +294,7 @@ impl ConnectionPool {
 
     /// The data, private and bulk links to one life of a member.
     fn links_of(&self, node: &NodeId, life: Life) -> Vec<Link> {
-        if self.has(crate::planted::Bug::KeepsLinkToDeadLife) {
+        if planted!(KeepsLinkToDeadLife) {
             return Vec::new();
         }
         let is_its = |link: &Link| link.node() == node && link.life() == life && !link.remote().client;

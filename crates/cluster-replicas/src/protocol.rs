@@ -8,7 +8,6 @@ pub(crate) mod keeper;
 pub(crate) mod layout;
 pub(crate) mod notice;
 pub(crate) mod parsers;
-mod planted;
 pub(crate) mod progress;
 pub(crate) mod record;
 pub(crate) mod ring;

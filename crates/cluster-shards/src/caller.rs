@@ -11,13 +11,13 @@ use cluster_manager::pool::context::deadline_after;
 use cluster_manager::pool::limiter::{Limiter, Permit};
 use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Fate, MessageError, NodeId, PeerError, Request, TypedRequest};
+use cluster_sites::planted;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cycles::{HANDLER, Handler};
 use crate::error::ShardError;
 use crate::group::Group;
-use crate::planted::Bug;
 use crate::wire::{self, Answer, Edge, Routed};
 use search::{Outage, Search, next_pause};
 use suspects::{Suspects, suspect_of};
@@ -189,7 +189,7 @@ impl Caller {
             suspects.lock().add(suspect_of(key, &routed.request, &body));
         }
         let is_absent = search::note_error(group, shard, &route.to, &error);
-        if is_absent || (error.fate() == Fate::MaybeDelivered && group.has(Bug::RepeatsUnknown)) {
+        if is_absent || (error.fate() == Fate::MaybeDelivered && planted!(RepeatsUnknown)) {
             return Ok(Err(error.to_string()));
         }
         Err(error)

@@ -1,7 +1,6 @@
 //! What the callers and the server of one group share on a node, and the task that keeps its table current.
 
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
@@ -15,7 +14,6 @@ use tokio::time::Instant;
 use crate::assignment::{VERSION, hash};
 use crate::crashes::CrashLoop;
 use crate::filter::{Filter, ServerFilter};
-use crate::planted::Bug;
 use crate::table::Table;
 
 /// The time between two assignments for each shard, so that a cluster that starts does not spend its time on them.
@@ -54,7 +52,6 @@ pub(crate) struct Group {
     recounted: Notify,
     /// Wakes the requests in flight, whose receivers may no longer be counted.
     uncounted: Notify,
-    pub(crate) bug: OnceLock<Bug>,
 }
 
 impl Group {
@@ -87,7 +84,6 @@ impl Group {
             changed: Notify::new(),
             recounted: Notify::new(),
             uncounted: Notify::new(),
-            bug: OnceLock::new(),
         }
     }
 
@@ -149,10 +145,6 @@ impl Group {
             self.uncounted.notify_waiters();
         }
         excludes_some
-    }
-
-    pub(crate) fn has(&self, bug: Bug) -> bool {
-        bug.is(self.bug.get())
     }
 
     /// Runs until the node stops.

@@ -15,7 +15,6 @@ mod error;
 mod filter;
 mod group;
 mod hold;
-mod planted;
 mod server;
 mod service;
 mod shards;
@@ -32,8 +31,5 @@ pub use error::ShardError;
 pub use filter::ServerFilter;
 #[doc(hidden)]
 pub use hold::RequestHold;
-#[cfg(feature = "planted")]
-#[doc(hidden)]
-pub use planted::Bug;
 pub use service::{Service, Shard};
 pub use shards::Shards;

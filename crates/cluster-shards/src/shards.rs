@@ -245,13 +245,6 @@ impl<R: TypedRequest + Sync> Shards<R> {
         }
         self.caller.ask(shard, None, request, timeout).await
     }
-
-    /// Plants a bug.
-    #[cfg(feature = "planted")]
-    #[doc(hidden)]
-    pub fn plant(&self, bug: crate::planted::Bug) {
-        self.group.bug.get_or_init(|| bug);
-    }
 }
 
 impl<R> Clone for Shards<R> {

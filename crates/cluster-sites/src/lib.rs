@@ -7,9 +7,14 @@
 //! - [`sites!`] declares the coverage points of a crate.
 //! - [`reachable!`], [`sometimes!`] and [`always!`] record what happens at one.
 //! - [`buggify!`] takes an unusual path now and then, while a [`storm`] lasts.
+//! - [`planted!`] takes a wrong path, while a test of this project has planted that bug.
 
+mod bug;
 mod buggify;
 mod crossing;
+#[doc(hidden)]
+pub mod internal;
+mod planting;
 mod site;
 
 pub use buggify::{Storm, storm};
@@ -72,6 +77,21 @@ macro_rules! always {
 macro_rules! buggify {
     ($site:expr) => {
         $crate::RECORDING && $site.strikes()
+    };
+}
+
+/// Whether a test has planted the bug of this name on this thread, so that the code is to take the wrong path.
+///
+/// It is constantly false without the feature `planted`, except in the unit tests of the crate that asks. An unknown
+/// name does not compile in any build:
+///
+/// ```compile_fail,E0599
+/// cluster_sites::planted!(NoSuchBug);
+/// ```
+#[macro_export]
+macro_rules! planted {
+    ($name:ident) => {
+        (cfg!(test) || $crate::internal::PLANTING) && $crate::internal::is_planted($crate::internal::Bug::$name)
     };
 }
 

@@ -55,29 +55,14 @@ pub fn run(scenario: &Scenario, level: Level, seed: u64) -> Outcome {
 #[must_use]
 #[doc(hidden)]
 pub fn run_traced(scenario: &Scenario, level: Level, seed: u64, trace: Trace) -> Outcome {
-    run_configured(scenario, level, seed, trace, None)
-}
-
-/// Like [`run_traced`], but changes the settings of every node. At L0 only the membership settings apply; at L2 none
-/// do.
-#[must_use]
-#[doc(hidden)]
-pub fn run_configured(
-    scenario: &Scenario,
-    level: Level,
-    seed: u64,
-    trace: Trace,
-    configure: Option<Configure>,
-) -> Outcome {
     match level {
         Level::L0 => {
-            let mut config = ClusterConfig::new(Profile::Lan);
-            configure.iter().for_each(|change| change(&mut config));
+            let config = ClusterConfig::new(Profile::Lan);
             let _storm = scenario.storm.then(|| cluster_sites::storm(seed));
             let world = WorldConfig { swim: config.swim, links: scenario.links.clone() };
             play(scenario, EngineWorld::new(world, seed).with_lifelines(scenario.lifelines))
         }
-        Level::L1 => play(scenario, StackWorld::with_trace(stack_config(scenario, configure), seed, trace)),
+        Level::L1 => play(scenario, StackWorld::with_trace(stack_config(scenario, None), seed, trace)),
         Level::L2 => play(scenario, LoopbackWorld::new(Profile::Lan)),
     }
 }

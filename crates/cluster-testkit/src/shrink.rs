@@ -12,6 +12,7 @@ mod units;
 
 use std::collections::HashSet;
 
+use cluster_sites::internal::inheriting_bug;
 use cluster_types::sync::Mutex;
 
 use crate::Scenario;
@@ -93,7 +94,8 @@ impl<A: Attempts> Shrinker<'_, A> {
     fn any<'s>(&self, attempts: &'s [Scenario]) -> Option<&'s Scenario> {
         attempts.chunks(PARALLEL).find_map(|chunk| {
             let failed: Vec<bool> = std::thread::scope(|scope| {
-                let running: Vec<_> = chunk.iter().map(|attempt| scope.spawn(|| self.fails(attempt))).collect();
+                let running: Vec<_> =
+                    chunk.iter().map(|attempt| scope.spawn(inheriting_bug(|| self.fails(attempt)))).collect();
                 running.into_iter().map(|run| run.join().unwrap_or(false)).collect()
             });
             chunk.iter().zip(failed).find_map(|(attempt, failed)| failed.then_some(attempt))

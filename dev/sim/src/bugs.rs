@@ -1,16 +1,13 @@
-//! Named bugs that can be planted into every node, to check that a scenario finds them and what it reports. Requires
-//! the feature `planted`.
+//! The bugs that the simulator can plant, and the scenario and the check that must find each.
 
-use std::fmt::Debug;
-
-use cluster_manager::ClusterConfig;
+use cluster_sites::internal::{Bug, PLANTING};
 use cluster_testkit::scenario::Level;
 
 /// A planted bug, and the scenario that finds it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shown {
-    /// The name of the bug.
-    pub mistake: &'static str,
+    /// The bug.
+    pub bug: Bug,
     /// A scenario of the catalogue that finds the bug within its first three seeds.
     pub scenario: &'static str,
     /// The level to run it at.
@@ -19,8 +16,8 @@ pub struct Shown {
     pub check: &'static str,
 }
 
-const fn at(mistake: &'static str, scenario: &'static str, level: Level, check: &'static str) -> Shown {
-    Shown { mistake, scenario, level, check }
+const fn at(bug: Bug, scenario: &'static str, level: Level, check: &'static str) -> Shown {
+    Shown { bug, scenario, level, check }
 }
 
 const AGREE: &str = "all agree at the end";
@@ -35,94 +32,97 @@ const LEAVE: &str = "a leave is known to all";
 
 /// Every bug, with the scenario that finds it.
 pub const SHOWN: &[Shown] = &[
-    at("SkipRefutation", "isolate-short", Level::L1, AGREE),
-    at("AcceptEqualIncarnation", "halves", Level::L1, AGREE),
-    at("RingMissesMember", "crash-one", Level::L0, "a death is known as soon as the rule allows"),
-    at("StarvedLeave", "rolling-restart", Level::L1, LEAVE),
-    at("VerdictBeforeP", "halves", Level::L1, VOTES),
-    at("WakingAccuses", "pauses", Level::L1, "a waking node suspects nobody"),
-    at("RootsNeverMatch", "idle", Level::L0, "an idle cluster is cheap"),
-    at("OneVoteConvicts", "two-mute", Level::L1, VOTES),
-    at("MetadataNotTold", "metadata", Level::L1, "metadata agrees at the end"),
-    at("WrongAddress", "cold-start-3", Level::L1, "addresses agree at the end"),
-    at("EventsLost", "metadata", Level::L1, "snapshot plus deltas match the state"),
-    at("OneKernelConvicts", "forged-of-stopped", Level::L1, KERNELS),
-    at("EndConvicts", "forged-of-stopped", Level::L1, KERNELS),
-    at("RefutesOnce", "mute-short", Level::L1, "a returning node is seen alive in time"),
-    at("NewcomerPutsOff", "newcomers-at-a-death", Level::L1, "a death is known as soon as the rule allows"),
-    at("KeepLoser", "simultaneous", Level::L1, LINKS),
-    at("DropLoserStreams", "simultaneous", Level::L1, LEFT),
-    at("EndHitsSuccessor", "quick-restart", Level::L1, LINKS),
-    at("CallerCancelsDial", "closed-links", Level::L1, LEFT),
-    at("PermitLeak", "crash-one", Level::L1, NUMBERS),
-    at("ReorderAfterReconnect", "bursts-of-messages", Level::L1, LEFT),
-    at("CancelLooksComplete", "crash-one", Level::L1, LEFT),
-    at("RejectedUncounted", "bursts-of-messages", Level::L1, NUMBERS),
-    at("KeepsLinkToDeadLife", "restarts", Level::L1, DELIVERED),
-    at("StreamsShareCredit", "long-requests", Level::L1, DELIVERED),
-    at("ForgetLinkDown", "halves", Level::L1, "a returning node is seen alive in time"),
-    at("SkipLeave", "rolling-restart", Level::L1, LEAVE),
-    at("NeverReconnect", "halves", Level::L1, AGREE),
-    at("LoseAnswers", "quick-restart", Level::L1, MET),
-    at("RememberNobody", "power-cut", Level::L1, MET),
-    at("OverwriteDamaged", "torn-disks", Level::L1, "a damaged file is kept"),
-    at("DiskErrorEndsMemory", "full-disks", Level::L1, MET),
+    at(Bug::SkipRefutation, "isolate-short", Level::L1, AGREE),
+    at(Bug::AcceptEqualIncarnation, "halves", Level::L1, AGREE),
+    at(Bug::RingMissesMember, "crash-one", Level::L0, "a death is known as soon as the rule allows"),
+    at(Bug::StarvedLeave, "rolling-restart", Level::L1, LEAVE),
+    at(Bug::VerdictBeforeP, "halves", Level::L1, VOTES),
+    at(Bug::WakingAccuses, "pauses", Level::L1, "a waking node suspects nobody"),
+    at(Bug::RootsNeverMatch, "idle", Level::L0, "an idle cluster is cheap"),
+    at(Bug::OneVoteConvicts, "two-mute", Level::L1, VOTES),
+    at(Bug::MetadataNotTold, "metadata", Level::L1, "metadata agrees at the end"),
+    at(Bug::WrongAddress, "cold-start-3", Level::L1, "addresses agree at the end"),
+    at(Bug::EventsLost, "metadata", Level::L1, "snapshot plus deltas match the state"),
+    at(Bug::OneKernelConvicts, "forged-of-stopped", Level::L1, KERNELS),
+    at(Bug::EndConvicts, "forged-of-stopped", Level::L1, KERNELS),
+    at(Bug::RefutesOnce, "mute-short", Level::L1, "a returning node is seen alive in time"),
+    at(Bug::NewcomerPutsOff, "newcomers-at-a-death", Level::L1, "a death is known as soon as the rule allows"),
+    at(Bug::KeepLoser, "simultaneous", Level::L1, LINKS),
+    at(Bug::DropLoserStreams, "simultaneous", Level::L1, LEFT),
+    at(Bug::EndHitsSuccessor, "quick-restart", Level::L1, LINKS),
+    at(Bug::CallerCancelsDial, "closed-links", Level::L1, LEFT),
+    at(Bug::PermitLeak, "crash-one", Level::L1, NUMBERS),
+    at(Bug::ReorderAfterReconnect, "bursts-of-messages", Level::L1, LEFT),
+    at(Bug::CancelLooksComplete, "crash-one", Level::L1, LEFT),
+    at(Bug::RejectedUncounted, "bursts-of-messages", Level::L1, NUMBERS),
+    at(Bug::KeepsLinkToDeadLife, "restarts", Level::L1, DELIVERED),
+    at(Bug::StreamsShareCredit, "long-requests", Level::L1, DELIVERED),
+    at(Bug::ForgetLinkDown, "halves", Level::L1, "a returning node is seen alive in time"),
+    at(Bug::SkipLeave, "rolling-restart", Level::L1, LEAVE),
+    at(Bug::NeverReconnect, "halves", Level::L1, AGREE),
+    at(Bug::LoseAnswers, "quick-restart", Level::L1, MET),
+    at(Bug::RememberNobody, "power-cut", Level::L1, MET),
+    at(Bug::OverwriteDamaged, "torn-disks", Level::L1, "a damaged file is kept"),
+    at(Bug::DiskErrorEndsMemory, "full-disks", Level::L1, MET),
 ];
 
 /// Bugs that only show with a lying member: see [`liars`](crate::liars).
-pub const FOR_LIARS: &[&str] = &["BelievesVotes", "BelievesLeaves", "NameLostUnseen"];
+pub const FOR_LIARS: &[Bug] = &[Bug::BelievesVotes, Bug::BelievesLeaves, Bug::NameLostUnseen];
 
 /// Bugs that only show when nodes are asked for their standing: see [`standings`](crate::standings).
-pub const FOR_STANDINGS: &[&str] = &["ForgetsTheMissing"];
+pub const FOR_STANDINGS: &[Bug] = &[Bug::ForgetsTheMissing];
 
-/// The names of all bugs, in the membership core, the pool and the manager's loop.
-#[must_use]
-pub fn names() -> Vec<String> {
-    let core = cluster_gossip::planted::Bug::ALL.iter().map(name);
-    let pool = cluster_pool::planted::Bug::IN_SCENARIOS.iter().map(name);
-    let of_loop = cluster_manager::planted::Bug::ALL.iter().map(name);
-    core.chain(pool).chain(of_loop).collect()
+/// The bugs of the membership core that a small cluster of engines reveals.
+pub const IN_THE_ENGINE: &[Bug] = &[
+    Bug::SkipRefutation,
+    Bug::AcceptEqualIncarnation,
+    Bug::RingMissesMember,
+    Bug::StarvedLeave,
+    Bug::VerdictBeforeP,
+    Bug::WakingAccuses,
+    Bug::RootsNeverMatch,
+];
+
+fn all() -> impl Iterator<Item = Bug> {
+    [Bug::MEMBERSHIP, Bug::POOL, Bug::MANAGER].into_iter().flatten().copied()
 }
 
-fn name(bug: &impl Debug) -> String {
-    format!("{bug:?}")
-}
-
-/// Plants the bug with this name. Does nothing if there is none.
-pub fn plant(named: &str, config: &mut ClusterConfig) {
-    let is_it = |bug: &dyn Debug| format!("{bug:?}") == named;
-    config.swim.bug = cluster_gossip::planted::Bug::ALL.into_iter().find(|bug| is_it(bug));
-    config.pool.bug = cluster_pool::planted::Bug::IN_SCENARIOS.into_iter().find(|bug| is_it(bug));
-    config.bug = cluster_manager::planted::Bug::ALL.into_iter().find(|bug| is_it(bug));
+/// The bug of this name in the membership core, the pool or the manager.
+///
+/// # Errors
+/// There is none, or bugs take no effect in this build.
+pub fn named(name: &str) -> Result<Bug, String> {
+    if !PLANTING {
+        return Err(format!("to plant {name:?} this program must be built with feature `planted`"));
+    }
+    all().find(|bug| format!("{bug:?}") == name).ok_or_else(|| {
+        let names: Vec<String> = all().map(|bug| format!("{bug:?}")).collect();
+        format!("there is no bug {name:?} to plant: {}", names.join(", "))
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::catalogue::entry;
-    use cluster_manager::Profile;
 
     #[test]
     fn each_name_plants_one_mistake_and_no_two_are_the_same() {
-        let planted = |name: &str| {
-            let mut config = ClusterConfig::new(Profile::Lan);
-            plant(name, &mut config);
-            [config.swim.bug.is_some(), config.pool.bug.is_some(), config.bug.is_some()].iter().filter(|x| **x).count()
-        };
-        assert!(names().len() >= 24, "{:?}", names());
-        assert!(names().iter().all(|name| planted(name) == 1));
-        assert_eq!(planted("no such mistake"), 0);
+        assert!(all().count() >= 24);
+        for bug in all() {
+            assert_eq!(named(&format!("{bug:?}")), Ok(bug));
+        }
+        assert!(named("no such mistake").is_err());
     }
 
     #[test]
     fn each_mistake_has_a_scenario_that_is_about_it() {
-        let shown: BTreeSet<String> = SHOWN.iter().map(|shown| shown.mistake.to_owned()).collect();
-        let for_liars = FOR_LIARS.iter().chain(FOR_STANDINGS).map(|name| (*name).to_owned());
-        let everywhere: BTreeSet<String> = shown.iter().cloned().chain(for_liars).collect();
-        assert_eq!(everywhere, names().into_iter().collect::<BTreeSet<String>>());
-        assert_eq!(shown.len(), SHOWN.len(), "one line each");
+        let shown = SHOWN.iter().map(|shown| &shown.bug);
+        let sought: Vec<Bug> = shown.chain(FOR_LIARS).chain(FOR_STANDINGS).copied().collect();
+        for bug in all() {
+            assert!(sought.contains(&bug), "{bug:?}");
+        }
+        assert_eq!(sought.len(), all().count(), "one line each");
         for Shown { scenario, level, .. } in SHOWN {
             assert!(entry(scenario).is_some_and(|entry| *level == Level::L1 || entry.at_l0), "{scenario}");
         }

@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use cluster_sim::bugs;
 use cluster_testkit::Trace;
 use cluster_testkit::scenario::Saved;
 
@@ -29,10 +30,13 @@ pub(crate) fn write(bundles: &Path, job: &Job) -> io::Result<PathBuf> {
 
 /// Runs a saved schedule.
 pub(crate) fn replay(file: &Path, plant: Option<&str>, prints_trace: bool) -> bool {
-    if let Err(why) = plant.map_or(Ok(()), super::spawn::can_plant) {
-        eprintln!("error: {why}");
-        return false;
-    }
+    let bug = match plant.map(bugs::named).transpose() {
+        Ok(bug) => bug,
+        Err(why) => {
+            eprintln!("error: {why}");
+            return false;
+        }
+    };
     let saved = match Saved::load(file) {
         Ok(saved) => saved,
         Err(reason) => {
@@ -46,7 +50,7 @@ pub(crate) fn replay(file: &Path, plant: Option<&str>, prints_trace: bool) -> bo
         println!("  {:>9.3} s  {:?}", step.at_ms as f64 / 1_000.0, step.act);
     }
     let trace = if prints_trace { Trace::with_lines(0..u64::MAX) } else { Trace::default() };
-    let report = play(&scenario, level, seed, plant, &trace);
+    let report = play(&scenario, level, seed, bug, &trace);
     report.lines.iter().filter(|_| prints_trace).for_each(|line| println!("{line}"));
     for (event, count) in &report.reported {
         println!("{event}: {count}");

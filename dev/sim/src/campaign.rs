@@ -8,13 +8,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use cluster_sim::bugs;
 use cluster_sim::catalogue::{CATALOGUE, Entry, entry};
 use cluster_testkit::scenario::Saved;
 use cluster_testkit::{Level, LoopbackWorld};
 use cluster_types::sync::Mutex;
 
 use super::coverage::{Coverage, PRODUCT_FROM, WORLDS_FROM};
-use super::spawn::{can_plant, run_one};
+use super::spawn::run_one;
 use super::stopwatch::Stopwatch;
 use super::worker::{Job, WorkerReport};
 use super::{bundle, shrink, verify};
@@ -148,7 +149,7 @@ fn run_from(options: &Options, base: u64, workers: usize) -> bool {
             }
         },
     };
-    if let Err(why) = options.plant.as_deref().map_or(Ok(()), can_plant) {
+    if let Err(why) = options.plant.as_deref().map(bugs::named).transpose() {
         eprintln!("error: {why}");
         return false;
     }

@@ -47,15 +47,13 @@ pub struct Trial {
     pub majority: Majority,
     /// The time between two steps.
     pub pace: Duration,
-    /// A planted bug.
-    pub bug: Option<cluster_lease::planted::Bug>,
 }
 
 impl Trial {
     /// A trial on a local network.
     #[must_use]
     pub fn new(majority: Majority, pace: Duration) -> Self {
-        Self { config: WorldConfig::default(), majority, pace, bug: None }
+        Self { config: WorldConfig::default(), majority, pace }
     }
 
     /// Plays a schedule.
@@ -96,7 +94,8 @@ impl Run {
         let voters = if trial.majority == Majority::OfRoster { nodes } else { 0 };
         let names: Vec<_> = (0..voters).map(name_of).collect();
         setup.roster = Roster::new(names.iter().map(|name| name.as_str())).ok();
-        (setup.expect, setup.trust_kernel, setup.bug) = (Some(nodes), true, trial.bug);
+        setup.expect = Some(nodes);
+        setup.trust_kernel = true;
         world.set_lease_setup(setup);
         world.start_cluster(nodes);
         (0..nodes).for_each(|node| world.keep_standing(node));

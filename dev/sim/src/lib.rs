@@ -3,7 +3,6 @@
 //! The [`catalogue`] has the scenarios by name, and [`bugs`] says which of them finds each planted bug. Each other
 //! module is one campaign against membership or leases.
 
-#[cfg(feature = "planted")]
 pub mod bugs;
 pub mod catalogue;
 pub mod leaders;

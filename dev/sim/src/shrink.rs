@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use cluster_sim::bugs;
 use cluster_testkit::Scenario;
 use cluster_testkit::scenario::Saved;
 use cluster_testkit::shrink::{Attempts, file_name, smallest, units};
@@ -105,7 +106,7 @@ impl Attempts for Processes<'_> {
 
 /// `shrink BUNDLE`: shrinks its schedule and saves the smallest one next to it.
 pub(crate) fn command(bundle: &Path, plant: Option<&String>, budget: Duration) -> bool {
-    if let Err(why) = plant.map_or(Ok(()), |name| super::spawn::can_plant(name)) {
+    if let Err(why) = plant.map(|name| bugs::named(name)).transpose() {
         eprintln!("error: {why}");
         return false;
     }

@@ -33,18 +33,3 @@ fn tail(stderr: &[u8]) -> String {
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(6)..].join(" | ")
 }
-
-/// Whether a worker could plant a bug of this name.
-#[cfg(feature = "planted")]
-pub(crate) fn can_plant(name: &str) -> Result<(), String> {
-    let names = cluster_sim::bugs::names();
-    if names.iter().any(|known| known == name) {
-        return Ok(());
-    }
-    Err(format!("there is no bug {name:?} to plant: {}", names.join(", ")))
-}
-
-#[cfg(not(feature = "planted"))]
-pub(crate) fn can_plant(name: &str) -> Result<(), String> {
-    Err(format!("to plant {name:?} this program must be built with feature `planted`"))
-}

@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use cluster_manager::ClusterConfig;
+use cluster_sim::bugs;
 use cluster_sim::catalogue::entry;
+use cluster_sites::internal::Bug;
 use cluster_testkit::assertions::{Seen, catalogue};
-use cluster_testkit::play::{Outcome, run_configured};
+use cluster_testkit::play::{Outcome, run_traced};
 use cluster_testkit::scenario::Saved;
-use cluster_testkit::world::stack::Configure;
 use cluster_testkit::{Act, Level, Scenario, Trace, picture};
 use serde::{Deserialize, Serialize};
 
@@ -129,9 +128,9 @@ pub(crate) struct WorkerReport {
 
 /// Runs the job and prints the result.
 pub(crate) fn work(job: &Job) -> ExitCode {
-    let mut scenario = match job.scenario() {
-        Ok(scenario) => scenario,
-        Err(reason) => {
+    let (mut scenario, bug) = match (job.scenario(), job.plant.as_deref().map(bugs::named).transpose()) {
+        (Ok(scenario), Ok(bug)) => (scenario, bug),
+        (Err(reason), _) | (_, Err(reason)) => {
             eprintln!("error: {reason}");
             return ExitCode::from(2);
         }
@@ -149,7 +148,7 @@ pub(crate) fn work(job: &Job) -> ExitCode {
         let by_ms = i64::from(std::process::id());
         scenario = scenario.at(Duration::from_secs(5), Act::StepWallClock { node: 0, by_ms });
     }
-    let outcome = run_configured(&scenario, job.level, job.seed, trace.clone(), planting(job.plant.as_deref()));
+    let outcome = run_with_bug(&scenario, job.level, job.seed, bug, &trace);
     if let Some(file) = &job.picture {
         let title = format!("{} seed {} at {}", job.scenario, job.seed, job.level);
         let page = picture::page(&scenario, &outcome, &trace, &title, &job.again());
@@ -169,24 +168,15 @@ pub(crate) fn work(job: &Job) -> ExitCode {
 }
 
 /// Runs a scenario with all checks.
-pub(crate) fn play(scenario: &Scenario, level: Level, seed: u64, planted: Option<&str>, trace: &Trace) -> WorkerReport {
-    report_of(run_configured(scenario, level, seed, trace.clone(), planting(planted)), trace)
+pub(crate) fn play(scenario: &Scenario, level: Level, seed: u64, bug: Option<Bug>, trace: &Trace) -> WorkerReport {
+    report_of(run_with_bug(scenario, level, seed, bug, trace), trace)
 }
 
-/// A function that plants a bug in the settings of every node.
-fn planting(name: Option<&str>) -> Option<Configure> {
-    let name = name?.to_owned();
-    Some(Arc::new(move |config: &mut _| plant(&name, config)))
+fn run_with_bug(scenario: &Scenario, level: Level, seed: u64, bug: Option<Bug>, trace: &Trace) -> Outcome {
+    // At L2 the nodes have threads of their own, so only a part of each would have the bug.
+    let _planted = bug.filter(|_| level != Level::L2).map(Bug::plant);
+    run_traced(scenario, level, seed, trace.clone())
 }
-
-#[cfg(feature = "planted")]
-fn plant(name: &str, config: &mut ClusterConfig) {
-    cluster_sim::bugs::plant(name, config);
-}
-
-/// Never called: the campaign refuses to plant anything without the feature.
-#[cfg(not(feature = "planted"))]
-const fn plant(_name: &str, _config: &mut ClusterConfig) {}
 
 fn report_of(outcome: Outcome, trace: &Trace) -> WorkerReport {
     let Outcome { findings, hash, events, reports, peers, span, left_out } = outcome;

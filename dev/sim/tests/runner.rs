@@ -208,7 +208,7 @@ fn planted_mistakes_become_as_small_as_promised_and_play_again_elsewhere() {
     let kept: Vec<_> = std::fs::read_dir(dir.path().join("kept")).unwrap().map(|file| file.unwrap().path()).collect();
     assert_eq!(kept.len(), some.len(), "one file each, and nothing else: {kept:?}");
     for mistake in some {
-        let shown = SHOWN.iter().find(|shown| shown.mistake == mistake).unwrap();
+        let shown = SHOWN.iter().find(|shown| format!("{:?}", shown.bug) == mistake).unwrap();
         let (check, words) = (shown.check, shown.check.replace([' ', '\''], "-"));
         let names = |path: &&std::path::PathBuf| {
             let name = path.file_name().unwrap().to_str().unwrap();

@@ -89,9 +89,8 @@ impl Mutant {
 }
 
 pub(super) fn all(root: &Path) -> Result<Vec<Mutant>, String> {
-    // Planted bugs are no part of the product, and debug output is not promised.
-    let mut args =
-        vec!["mutants", "--list", "--json", "--exclude", "**/planted.rs", "--exclude-re", "impl (\\w+::)*Debug"];
+    // Debug output is not promised.
+    let mut args = vec!["mutants", "--list", "--json", "--exclude-re", "impl (\\w+::)*Debug"];
     args.extend(packages().into_iter().flat_map(|package| ["--package", package]));
     let listed = crate::shell::output(root, "cargo", &args)?;
     let mut mutants: Vec<Mutant> = serde_json::from_str(&listed).map_err(|e| format!("the list of mutants: {e}"))?;

@@ -17,6 +17,7 @@ use std::sync::{Arc, MutexGuard};
 use cluster_manager::shards::{ArbiterHost, Session};
 use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Cluster, NodeId, WeakCluster};
+use cluster_sites::planted;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -28,7 +29,6 @@ use super::registration::{Registration, Seed};
 use super::startup::Startup;
 use super::timing::Timing;
 use crate::encoding::format::millis;
-use crate::planted::Bug;
 use crate::readiness::UsableStores;
 
 pub(crate) struct ArbiterContext {
@@ -94,7 +94,7 @@ impl State {
             if !are_terms_valid || self.store_failure.is_some() {
                 group.allowlist.add_vouched();
             }
-            let allows_all = !are_terms_valid && Bug::TrustsStrangers.is_planted();
+            let allows_all = !are_terms_valid && planted!(TrustsStrangers);
             let servers = (!allows_all).then(|| group.allowlist.servers(&members, are_terms_valid));
             if std::mem::replace(&mut group.servers, servers) != group.servers {
                 group.changed.notify_one();

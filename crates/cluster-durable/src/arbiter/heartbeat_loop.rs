@@ -24,6 +24,7 @@ use cluster_manager::pool::in_words;
 use cluster_manager::shards::{RenewalStart, ShardGroup, ShardHost};
 use cluster_manager::types::State as MemberState;
 use cluster_manager::{Cluster, MemberInfo};
+use cluster_sites::planted;
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -33,7 +34,6 @@ use super::departures::Departures;
 use super::health::Cause;
 use super::paths::Paths;
 use super::registration::Loss;
-use crate::planted::Bug;
 use crate::store::calls::{bounded_by, check_count};
 use crate::store::{Heartbeat, Ruling, Store};
 
@@ -165,7 +165,7 @@ impl HeartbeatLoop {
 
     fn must_check(&self) -> bool {
         let has_lapsed = self.retry.is_some() && Instant::now() >= self.terms_end.max(self.checked_until);
-        has_lapsed && !Bug::KeepsUnservedShards.is_planted()
+        has_lapsed && !planted!(KeepsUnservedShards)
     }
 
     /// Makes a call without effect. If the store answers in time, a heartbeat is due at once.

@@ -12,11 +12,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use tokio::time::Instant;
 
 use super::description::Description;
 use super::timing::Timing;
-use crate::planted::Bug;
 use crate::store::{Heartbeat, Ruling};
 
 /// At rest, a node reads the beats of this many rows after its own. So each row is watched, whatever their number.
@@ -110,7 +110,7 @@ impl Peers {
             peer.is_verified |= !sent.is_new && former.is_none_or(|former| former < *beat);
             peer.is_recent = Duration::from_millis(beat.abs_diff(sent.beat)) < self.timing.late();
             peer.silence = if former == Some(*beat) { peer.silence + counted } else { Duration::ZERO };
-            if Bug::EvictsAfterOutage.is_planted() {
+            if planted!(EvictsAfterOutage) {
                 peer.silence += waited - counted;
             }
             peer.is_late = peer.silence >= self.timing.late();

@@ -16,13 +16,13 @@ use cluster_manager::cluster::Events;
 use cluster_manager::cluster::traits::{Messenger, NodeRegistry};
 use cluster_manager::types::{Claim, Delivery, EventKind, Finding};
 use cluster_manager::{Channel, MessageError, NodeId, PeerError, Request};
+use cluster_sites::planted;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::context::ArbiterContext;
 use super::paths::Suspicion;
 use super::peers::Peer;
-use crate::planted::Bug;
 
 /// Every member answers or refuses a request on this reserved channel at once, and either shows that it is reached.
 pub(super) const PROBE: Channel = Channel(u16::MAX - 1);
@@ -33,7 +33,7 @@ pub(super) async fn follow(context: &ArbiterContext, mut events: Events) {
         let Delivery::Event { event, .. } = delivery else { continue };
         match &event.kind {
             EventKind::Failed(member, evidence)
-                if evidence.finding == Some(Finding::ProcessEnded) || Bug::TrustsSilence.is_planted() =>
+                if evidence.finding == Some(Finding::ProcessEnded) || planted!(TrustsSilence) =>
             {
                 handle_end(context, &member.claim);
             }

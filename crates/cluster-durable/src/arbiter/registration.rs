@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use cluster_manager::NodeId;
+use cluster_sites::planted;
 use tokio::time::Instant;
 
 use super::admission::{Admission, Dialability, View};
@@ -28,7 +29,6 @@ use super::peers::{ANY_BEAT, Peer, Peers};
 use super::sides::LosingTime;
 use super::startup::Startup;
 use super::timing::Timing;
-use crate::planted::Bug;
 use crate::store::{Arbiter, Claim, Group, Heartbeat, Ruling};
 
 pub(super) struct Registration {
@@ -180,7 +180,7 @@ impl Registration {
         let group = |id: u32| self.groups[&id].group;
         let has_claims = |served: &ServedGroup| due.iter().any(|((group, _), _)| *group == served.group.id);
         let asked = self.groups.values().filter(|it| it.arbiter != Recorded::Is(Arbiter::Store) || has_claims(it));
-        let is_free = |it: &&ServedGroup| it.arbiter == Recorded::Vacant || Bug::IgnoresVoters.is_planted();
+        let is_free = |it: &&ServedGroup| it.arbiter == Recorded::Vacant || planted!(IgnoresVoters);
         // A peer's beat is always read if the peer is unverified or unreached, or wants a group for another cluster.
         let is_in_doubt = |peer: &Peer| match peer.description.is_same_cluster(&self.description) {
             true => !peer.is_verified || paths.to(&peer.description) != Path::Works,

@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use cluster_manager::shards::ShardHost;
 use cluster_manager::{Cluster, KeyEntry, NodeId, ProblemKind, ProblemSlot, Severity};
 use cluster_shards::ServerFilter;
+use cluster_sites::planted;
 
-use crate::planted::Bug;
 use crate::wire::appendix::Appendix;
 
 pub(crate) const OTHER_DATABASE: ProblemKind = ProblemKind::new("durable_other_database");
@@ -125,7 +125,7 @@ impl ServerFilter for Affinity {
         if may_choose {
             self.show(&excluded);
         }
-        let allows_all = excluded.is_empty() || Bug::CallsAnySide.is_planted();
+        let allows_all = excluded.is_empty() || planted!(CallsAnySide);
         (!allows_all).then(|| allowed.iter().map(|server| server.name.clone()).collect())
     }
 }

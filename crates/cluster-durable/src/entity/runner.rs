@@ -17,6 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_sites::planted;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -30,7 +31,6 @@ use crate::encoding::unknown_fields::carrier::without_carried;
 use crate::encoding::unknown_fields::shape::{self, Shaped};
 use crate::encoding::unknown_fields::{self, Reading};
 use crate::encoding::{ambiguous_options, canonical, strict_json};
-use crate::planted::Bug;
 
 /// The bytes of one run's messages, which all go into one commit.
 const OUTBOX_WEIGHT_MAX: usize = 4 * 1024 * 1024;
@@ -119,7 +119,7 @@ async fn run_unguarded<E: Entity>(
             inspect(&state, &reply).map_err(RunError::failed)?;
             bytes
         }
-        Ok(Err(_)) if Bug::KeepsFailedChanges.is_planted() => Bytes::new(),
+        Ok(Err(_)) if planted!(KeepsFailedChanges) => Bytes::new(),
         Ok(Err(error)) => return Err(error.into()),
         Err(_elapsed) => return Err(RunError::failed(format!("the handler did not end within {limit:?}"))),
     };

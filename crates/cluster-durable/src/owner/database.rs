@@ -24,13 +24,13 @@ use std::time::Duration;
 use cluster_manager::Cluster;
 use cluster_manager::pool::in_words;
 use cluster_manager::types::sync::Mutex;
+use cluster_sites::planted;
 use tokio::time::Instant;
 
 use super::health::monitor::{Monitor, Problem};
 use super::scheduler::Time;
 use super::shard::freshness::{Freshness, KnownHead};
 use crate::encoding::format::millis;
-use crate::planted::Bug;
 use crate::settings::Settings;
 use crate::store::calls::{TIMEOUT, bounded, check_count, is_timeout};
 use crate::store::{
@@ -230,10 +230,9 @@ impl Database {
     }
 
     /// Replaces each row whose shard's head is not current with `None`, and reconnects if the server is stale. `known`
-    /// has an entry for each row, and `heads` one for each of their shards. The planted bug `unless` trusts all rows.
-    fn keep_current<T>(&self, rows: Vec<T>, known: &[KnownHead], heads: &Heads, unless: Bug) -> Vec<Option<T>> {
-        let judge =
-            |known: &KnownHead| if unless.is_planted() { Freshness::Current } else { known.judge(heads[&known.shard]) };
+    /// has an entry for each row, and `heads` one for each of their shards. Only a planted bug `trusts_all`.
+    fn keep_current<T>(&self, rows: Vec<T>, known: &[KnownHead], heads: &Heads, trusts_all: bool) -> Vec<Option<T>> {
+        let judge = |known: &KnownHead| if trusts_all { Freshness::Current } else { known.judge(heads[&known.shard]) };
         let all: Vec<_> = known.iter().map(judge).collect();
         if all.contains(&Freshness::Stale) {
             let problem = "a read was answered by a server that lacks acknowledged commits, and is repeated: look for a former \
@@ -259,7 +258,7 @@ impl Database {
             Ok((heads_of(&answer, &shards)?, answer.rows))
         };
         let (heads, rows) = self.call("read", read).await?;
-        Ok(self.keep_current(rows, known, &heads, Bug::TrustsStaleStates))
+        Ok(self.keep_current(rows, known, &heads, planted!(TrustsStaleStates)))
     }
 
     /// Returns each shard's head afterwards, which shows whether its commit has applied.
@@ -279,7 +278,7 @@ impl Database {
             Ok((heads_of(&answer, &Vec::from_iter(known.iter().map(|known| known.shard)))?, answer.rows))
         };
         let (heads, pages) = self.call("read messages", read).await?;
-        Ok(self.keep_current(pages, known, &heads, Bug::TrustsStaleMessages))
+        Ok(self.keep_current(pages, known, &heads, planted!(TrustsStaleMessages)))
     }
 
     /// Lists messages of the shards in `known`. An answer that is out of date is `None`. A store of the user's own gives no
@@ -298,7 +297,7 @@ impl Database {
         })?;
         let Some(heads) = selected.heads else { return Ok(Some(selected.messages)) };
         let is_current = known.iter().all(|known| heads.contains_key(&known.shard))
-            && !self.keep_current(vec![(); known.len()], known, &heads, Bug::TrustsStaleMessages).contains(&None);
+            && !self.keep_current(vec![(); known.len()], known, &heads, planted!(TrustsStaleMessages)).contains(&None);
         Ok(is_current.then_some(selected.messages))
     }
 
@@ -318,7 +317,7 @@ impl Database {
             Ok((heads_of(&answer, &[known.shard])?, answer.rows))
         };
         let (heads, keys) = self.call("list keys", list).await?;
-        Ok(self.keep_current(vec![keys], &[known], &heads, Bug::TrustsStaleStates).remove(0))
+        Ok(self.keep_current(vec![keys], &[known], &heads, planted!(TrustsStaleStates)).remove(0))
     }
 
     /// Makes a call only for its outcome to be recorded. Of the calls that write, this one needs no shard of one's own.

@@ -44,13 +44,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_sites::planted;
 use tokio::time::Instant;
 
 use super::admission::batch_size::Size;
 use super::shard::effects::Withdrawal;
 use super::shard::loaded::Term;
 use crate::encoding::format::millis;
-use crate::planted::Bug;
 use crate::store::{Message, Now, Page, Position, Scans};
 use crate::wire::extension::Hint;
 pub(crate) use failures::{Failure, Failures};
@@ -269,7 +269,7 @@ impl Scheduler {
 
     /// A turn has been staged that leaves this row of a failed message. Its sender's later messages wait from now on.
     pub(crate) fn block(&mut self, term: Term, row: &Message) {
-        let Some(id) = BlockerId::of(row).filter(|_| !Bug::OvertakesFailed.is_planted()) else {
+        let Some(id) = BlockerId::of(row).filter(|_| !planted!(OvertakesFailed)) else {
             return;
         };
         let has_room = self.has_room_for_blocker();
@@ -405,7 +405,7 @@ impl Scheduler {
 
     /// A page that is out of date is `None`.
     pub(crate) fn handle_pages(&mut self, read: Read, pages: Vec<Option<Page>>, now: Instant) {
-        if Bug::RedeliversMessages.is_planted() {
+        if planted!(RedeliversMessages) {
             self.end_read();
         }
         let Read { scans, sources, began } = read;

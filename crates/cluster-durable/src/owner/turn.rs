@@ -19,6 +19,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_sites::planted;
 use tokio::time::Instant;
 
 use super::admission::deadlines::{Deadlines, Priority};
@@ -26,7 +27,6 @@ use super::context::GroupContext;
 use super::health::monitor::Problem;
 use super::shard::loaded::LoadedShard;
 use crate::encoding::format;
-use crate::planted::Bug;
 use crate::wire::{Call, Operation, Refusal};
 use key_access::KeyAccess;
 use read::IfUnchanged;
@@ -67,7 +67,7 @@ pub(super) async fn answer(
     if let Err(Refusal::Failed(reason) | Refusal::Again(reason)) = &answer.outcome {
         group.monitor.report(Problem::KeyFails, &format!("a request for the key {key:?} failed: {reason}"));
     }
-    if !(Bug::RevealsUncommitted.is_planted() && matches!(operation, Operation::Read { .. })) {
+    if !(planted!(RevealsUncommitted) && matches!(operation, Operation::Read { .. })) {
         answer.staged.committed().await?;
     }
     answer.outcome

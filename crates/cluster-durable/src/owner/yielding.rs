@@ -10,11 +10,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use tokio::time::{Instant, sleep};
 
 use super::context::GroupContext;
 use super::health::monitor::Problem;
-use crate::planted::Bug;
 use crate::wire::appendix::Answers;
 
 /// The time between two decisions, and between two probes. Shorter trouble is not announced.
@@ -44,7 +44,7 @@ impl Phase {
 }
 
 pub(super) async fn run(group: Arc<GroupContext>, pause_budget: Duration) {
-    if !Bug::KeepsUnservedShards.is_planted() {
+    if !planted!(KeepsUnservedShards) {
         tokio::join!(biased; decide(&group, pause_budget), probe(&group));
     }
 }

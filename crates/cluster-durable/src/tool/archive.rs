@@ -2,6 +2,8 @@
 
 use std::io;
 
+use cluster_sites::internal::PLANTING;
+
 use super::change::Change;
 use super::roles::{Groups, Role};
 use super::rows::{Item, Table};
@@ -99,7 +101,6 @@ impl Archive {
         &self,
         work: impl AsyncFnOnce(&Change<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
-        #[cfg(feature = "planted")]
         pause_for_test("PLANTED_PAUSES_BEFORE_LOCK");
         self.write(Transaction::LockCommits, work(&Change::new(&self.session, &self.survey))).await
     }
@@ -116,7 +117,6 @@ impl Archive {
 
     async fn write<T>(&self, kind: Transaction, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let result = self.session.transact(kind, work).await?;
-        #[cfg(feature = "planted")]
         pause_for_test("PLANTED_PAUSES");
         Ok(result)
     }
@@ -145,9 +145,8 @@ impl Archive {
 }
 
 /// Lets a test take a command from commit to commit, and kill it or run another in between.
-#[cfg(feature = "planted")]
 fn pause_for_test(variable: &str) {
-    if std::env::var_os(variable).is_some() {
+    if PLANTING && std::env::var_os(variable).is_some() {
         say("paused");
         let _ = io::stdin().read_line(&mut String::new());
     }

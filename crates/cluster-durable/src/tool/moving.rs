@@ -22,6 +22,8 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 
+use cluster_sites::planted;
+
 use super::archive::{Archive, Purpose};
 use super::change::{Change, overtaken};
 use super::group::Header;
@@ -242,8 +244,7 @@ impl Move<'_> {
     /// The target's open groups. Fails if one that this move has published is gone, which the phase does not show.
     async fn published(&self) -> io::Result<Vec<GroupRow>> {
         let groups = self.target.groups().await?;
-        #[cfg(feature = "planted")]
-        if std::env::var_os("PLANTED_TRUSTS_PHASE").is_some() {
+        if planted!(TrustsPhase) {
             return Ok(groups.with(Role::Open));
         }
         groups.check_published(self.id).map(|()| groups.with(Role::Open))

@@ -4,8 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use cluster_durable::store::{Arbiter, Heartbeat, Ruling, Store, StoreErrorKind, Tables, async_trait};
-use cluster_durable::{Bug, Durable, DurableError, Settings};
+use cluster_durable::{Durable, DurableError, Settings};
 use cluster_manager::{Cluster, NodeId, Profile, Roster, Token, TokenSource};
+use cluster_sites::internal::Bug;
 use cluster_testkit::SimStore;
 
 use crate::fleet::{LATENCY, S};
@@ -28,8 +29,8 @@ fn set_arbiter(replicas: &mut Replicas, arbiter: Arbiter) {
 }
 
 /// Returns why the newcomer stays out, if it does and the voters' node goes on.
-fn newcomer_among_voters(bug: Option<Bug>) -> Option<String> {
-    let mut replicas = Replicas::empty(bug);
+fn newcomer_among_voters() -> Option<String> {
+    let mut replicas = Replicas::empty();
     start_with_voters(&mut replicas);
     replicas.settle();
     replicas.start(1);
@@ -40,19 +41,20 @@ fn newcomer_among_voters(bug: Option<Bug>) -> Option<String> {
 
 #[test]
 fn a_node_stays_out_of_a_group_that_has_voters() {
-    assert!(newcomer_among_voters(None).unwrap().contains("voters are its arbiter"));
+    assert!(newcomer_among_voters().unwrap().contains("voters are its arbiter"));
 }
 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_planted_disregard_of_the_voters_is_found() {
-    assert_eq!(newcomer_among_voters(Some(Bug::IgnoresVoters)), None);
+    let _planted = Bug::IgnoresVoters.plant();
+    assert_eq!(newcomer_among_voters(), None);
 }
 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_node_with_voters_stays_out_of_a_group_of_the_store() {
-    let mut replicas = Replicas::of(2, None);
+    let mut replicas = Replicas::of(2);
     let began = replicas.now();
     let other = start_with_voters(&mut replicas);
     replicas.world.run_for(4 * P);
@@ -65,7 +67,7 @@ fn a_node_with_voters_stays_out_of_a_group_of_the_store() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_group_goes_from_voters_to_the_store_and_back_even_while_the_former_nodes_run() {
-    let mut replicas = Replicas::empty(None);
+    let mut replicas = Replicas::empty();
     start_with_voters(&mut replicas);
     replicas.settle();
     let replaced = replicas.start(2);
@@ -85,7 +87,7 @@ fn a_group_goes_from_voters_to_the_store_and_back_even_while_the_former_nodes_ru
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_voter_for_locks_finds_no_fault_with_a_group_of_the_store() {
-    let mut replicas = Replicas::of(2, None);
+    let mut replicas = Replicas::of(2);
     replicas.world.cluster(0).set_roster(Roster::new(["n000"]).unwrap()).unwrap();
     replicas.world.run_for(4 * P);
     assert_eq!((replicas.health(0).shards[0].unowned, &replicas.health(0).shards[0].problems), (0, &vec![]));
@@ -106,7 +108,7 @@ impl Intercept for OnlyForVoters {
 
 #[test]
 fn a_store_that_cannot_be_an_arbiter_is_refused() {
-    let mut replicas = Replicas::empty(None);
+    let mut replicas = Replicas::empty();
     replicas.world.start(0, &[]);
     let cluster = replicas.world.cluster(0).clone();
     let store = Arc::new(Wrapper(OnlyForVoters(replicas.store.clone())));

@@ -50,7 +50,7 @@ fn assert_served(replicas: &mut Replicas, visits: &Durable<Visits>) {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn one_broken_path_to_the_only_server_of_a_group_leaves_all_groups_served() {
     for (serves, servers_of_marks) in [(Serves::OnlyVisits, &[0, 2][..]), (Serves::Both, &[0, 2, 3])] {
-        let mut replicas = started_in_order(3, None);
+        let mut replicas = started_in_order(3);
         start_worker(&mut replicas, 3, serves);
         let visits = visits_at(&mut replicas, 0);
         replicas.world.partition(&[1], &[3]);
@@ -67,7 +67,7 @@ fn one_broken_path_to_the_only_server_of_a_group_leaves_all_groups_served() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_partition_between_the_only_servers_of_two_groups_keeps_no_successor_out() {
-    let mut replicas = started_in_order(1, None);
+    let mut replicas = started_in_order(1);
     start_worker(&mut replicas, 1, Serves::OnlyVisits);
     replicas.world.partition(&[0, 2], &[1]);
     replicas.world.run_for(3 * P);
@@ -78,7 +78,7 @@ fn a_partition_between_the_only_servers_of_two_groups_keeps_no_successor_out() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn the_only_server_of_a_group_makes_room_for_a_successor_if_it_reaches_nobody() {
-    let mut replicas = started_in_order(3, None);
+    let mut replicas = started_in_order(3);
     start_worker(&mut replicas, 3, Serves::OnlyVisits);
     replicas.world.partition(&[0, 1, 2, 4], &[3]);
     replicas.world.run_for(3 * P);
@@ -93,7 +93,7 @@ fn a_replica_that_loses_most_of_its_packets_fails_few_requests() {
     // more probes pass, and so takes longer.
     let cases = [(0, 0.7, 0.7, 3 * P), (2, 0.7, 0.7, 3 * P), (0, 0.6, 0.6, 8 * P), (1, 0.85, 0.0, 8 * P)];
     for (lossy, outgoing, incoming, time_to_notice) in first_of(1, cases) {
-        let mut replicas = started_in_order(3, None);
+        let mut replicas = started_in_order(3);
         let others = Vec::from_iter((0..3).filter(|node| *node != lossy));
         let losing = |share| PathFault::Like(LinkModel::lan().with_loss(share));
         replicas.world.fault(0, &[lossy], &others, &losing(outgoing));
@@ -111,7 +111,7 @@ fn a_replica_that_loses_most_of_its_packets_fails_few_requests() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_that_is_cut_off_gives_way_in_time_although_some_of_its_heartbeats_fail() {
     for one_in in first_of(1, [3, 5, 7]) {
-        let mut replicas = started_in_order(3, None);
+        let mut replicas = started_in_order(3);
         replicas.world.partition(&[0], &[1, 2]);
         replicas.pools[&0].set_pool_fault(Some(StoreFault::LostReplies { one_in }));
         replicas.until(3 * P, "the others serve", |replicas| replicas.serve_all(&[1, 2]));
@@ -122,7 +122,7 @@ fn a_replica_that_is_cut_off_gives_way_in_time_although_some_of_its_heartbeats_f
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn repeated_pauses_are_not_taken_for_a_bad_path() {
     for pause in first_of(1, [5 * S, 2_500 * MS]) {
-        let mut replicas = started_in_order(3, None);
+        let mut replicas = started_in_order(3);
         let began = replicas.now();
         for _ in 0..5 {
             replicas.world.pause(1);

@@ -32,7 +32,7 @@ fn assert_takes_no_shard(replicas: &mut Replicas, node: usize) {
 
 #[test]
 fn an_instance_that_restarts_drained_takes_no_shard_until_the_others_have_gone() {
-    let mut replicas = Replicas::of(2, None);
+    let mut replicas = Replicas::of(2);
     restart_drained(&mut replicas, 1);
     assert_takes_no_shard(&mut replicas, 1);
     assert!(replicas.serve_all(&[0]) && replicas.health(1).is_ready());
@@ -42,7 +42,7 @@ fn an_instance_that_restarts_drained_takes_no_shard_until_the_others_have_gone()
 
 #[test]
 fn an_instance_that_restarts_drained_and_alone_says_so_and_serves_once_it_is_undrained() {
-    let mut replicas = Replicas::of(1, None);
+    let mut replicas = Replicas::of(1);
     restart_drained(&mut replicas, 0);
     assert_takes_no_shard(&mut replicas, 0);
     assert!(replicas.problem(0, "shards_unserved").unwrap().contains("`cluster undrain`"));

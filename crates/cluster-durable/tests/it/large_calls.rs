@@ -79,7 +79,7 @@ impl Intercept for Way {
 
 /// Three replicas, each with the switch for its fault.
 fn three_replicas() -> (Replicas, [Arc<Mutex<Option<Fault>>>; 3]) {
-    let mut replicas = Replicas::empty(None);
+    let mut replicas = Replicas::empty();
     replicas.spacing = S;
     let faults = [0, 1, 2].map(|node| {
         let fault = Arc::default();

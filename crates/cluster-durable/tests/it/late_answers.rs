@@ -30,7 +30,7 @@ const TOO_LATE: StoreFault = StoreFault::Slow(std::time::Duration::from_millis(3
 fn a_replica_whose_answers_are_late_serves_or_the_others_do() {
     let slow = [3_500, 1_200, 3_000, 4_900].map(|ms| StoreFault::Slow(ms * MS));
     for fault in first_of(2, slow.into_iter().chain([StoreFault::LostReplies { one_in: 1 }])) {
-        let mut replicas = started_in_order(3, None);
+        let mut replicas = started_in_order(3);
         replicas.pools[&0].set_pool_fault(Some(fault));
         replicas.world.run_for(3 * P);
         let (failed, sent) = replicas.failures_during(2 * P);
@@ -45,7 +45,7 @@ fn a_replica_whose_answers_are_late_serves_or_the_others_do() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_that_hears_no_answer_loses_its_shards_also_in_a_partition() {
-    let mut replicas = started_in_order(2, None);
+    let mut replicas = started_in_order(2);
     replicas.world.partition(&[0], &[1]);
     replicas.pools[&0].set_pool_fault(Some(TOO_LATE));
     replicas.until(3 * P, "the other serves", |replicas| replicas.serve_all(&[1]));
@@ -53,7 +53,7 @@ fn a_replica_that_hears_no_answer_loses_its_shards_also_in_a_partition() {
 
 #[test]
 fn a_first_replica_that_hears_no_answer_does_not_keep_the_next_waiting() {
-    let mut replicas = Replicas::empty(None);
+    let mut replicas = Replicas::empty();
     replicas.start(1);
     replicas.pools[&0].set_pool_fault(Some(TOO_LATE));
     replicas.until(4 * P, "it has beaten", |replicas| replicas.problem(0, "durable_store_lost").is_some());
@@ -65,7 +65,7 @@ fn a_first_replica_that_hears_no_answer_does_not_keep_the_next_waiting() {
 fn a_slow_replica_keeps_its_shards_unless_a_quicker_one_would_take_them() {
     let slow = Some(StoreFault::Slow(1_700 * MS));
     for (weight, fault_of_other) in [(0, None), (1, slow)] {
-        let mut replicas = Replicas::empty(None);
+        let mut replicas = Replicas::empty();
         replicas.spacing = 60 * S;
         replicas.start(1);
         replicas.settings.weight = weight;
@@ -84,7 +84,7 @@ fn a_slow_replica_keeps_its_shards_unless_a_quicker_one_would_take_them() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_that_is_slow_but_keeps_its_shards_is_named_with_a_remedy_that_works() {
-    let mut replicas = started_in_order(3, None);
+    let mut replicas = started_in_order(3);
     replicas.pools[&0].set_pool_fault(Some(StoreFault::Slow(1_200 * MS)));
     replicas.until(5 * P, "health has it", |replicas| replicas.problem(0, "durable_store_slow").is_some());
     let problem = replicas.problem(0, "durable_store_slow").unwrap();

@@ -23,7 +23,7 @@ fn before_one_that_advertises(count: usize, address: fn(SocketAddr) -> SocketAdd
         }
     };
     let config = StackConfig { lifelines: true, configure_one: Some(Arc::new(configure)), ..StackConfig::default() };
-    let mut replicas = Replicas::empty(None);
+    let mut replicas = Replicas::empty();
     replicas.world = StackWorld::new(config, 1);
     replicas.start(count);
     replicas.settle();
@@ -35,7 +35,7 @@ fn before_one_that_advertises(count: usize, address: fn(SocketAddr) -> SocketAdd
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn health_names_a_stray_process_that_holds_the_shards_and_both_of_its_remedies_work() {
     for is_stopped in [true, false] {
-        let mut replicas = Replicas::of(1, None);
+        let mut replicas = Replicas::of(1);
         let laptop = replicas.start(1)[0];
         replicas.world.partition(&[laptop], &[0]);
         replicas.world.run_for(S);
@@ -83,7 +83,7 @@ fn a_process_that_cannot_be_dialled_stays_out_and_holds_up_no_rollout() {
 
 #[test]
 fn a_process_behind_a_nat_that_forwards_its_port_is_admitted() {
-    let mut replicas = Replicas::of(2, None);
+    let mut replicas = Replicas::of(2);
     replicas.start(1);
     replicas.world.rebind(2);
     replicas.until(S, "it has shards", |replicas| !replicas.shards_of(2).is_empty());
@@ -123,7 +123,7 @@ fn a_successor_with_the_same_name_and_address_on_another_machine_waits_for_three
 /// other sides in a partition.
 #[test]
 fn a_replica_sends_the_signals_that_0_9_0_reads() {
-    let mut replicas = Replicas::of(1, None);
+    let mut replicas = Replicas::of(1);
     let mut observer = Heartbeat::default();
     observer.id = 1;
     observer.beat = 1;

@@ -1,7 +1,7 @@
 //! Replicas that reach their store but not each other, or each other but not their store.
 
-use cluster_durable::Bug;
 use cluster_durable::store::Tables;
+use cluster_sites::internal::Bug;
 use cluster_testkit::StoreFault;
 use outside_tools::first_of;
 
@@ -32,8 +32,8 @@ fn one_side_serves(replicas: &mut Replicas, winners: &[usize], losers: &[usize])
 }
 
 /// Its nodes are of different ages, the first being the oldest.
-pub(crate) fn started_in_order(count: usize, bug: Option<Bug>) -> Replicas {
-    let mut replicas = Replicas::empty(bug);
+pub(crate) fn started_in_order(count: usize) -> Replicas {
+    let mut replicas = Replicas::empty();
     for _ in 0..count {
         replicas.start(1);
         replicas.world.run_for(100 * MS);
@@ -53,7 +53,7 @@ fn heals(mut replicas: Replicas) {
 fn in_a_partition_the_larger_side_serves_and_of_equal_halves_one() {
     let sides: [(&[usize], &[usize]); 4] = [(&[1, 2], &[0]), (&[0], &[1]), (&[1, 2], &[0, 3]), (&[2, 3, 4], &[0, 1])];
     for (winners, losers) in first_of(2, sides) {
-        let mut replicas = started_in_order(winners.len() + losers.len(), None);
+        let mut replicas = started_in_order(winners.len() + losers.len());
         replicas.world.partition(winners, losers);
         assert_eq!(one_side_serves(&mut replicas, winners, losers), Ok(()));
         heals(replicas);
@@ -64,7 +64,7 @@ fn in_a_partition_the_larger_side_serves_and_of_equal_halves_one() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_partition_in_one_direction_is_settled_too() {
     for (from, to) in [(&[0][..], &[1, 2][..]), (&[1, 2], &[0])] {
-        let mut replicas = started_in_order(3, None);
+        let mut replicas = started_in_order(3);
         replicas.world.cut_one_way(from, to);
         assert_eq!(one_side_serves(&mut replicas, &[1, 2], &[0]), Ok(()), "from {from:?}");
         heals(replicas);
@@ -74,7 +74,7 @@ fn a_partition_in_one_direction_is_settled_too() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn of_two_nodes_with_a_broken_path_the_younger_gives_way() {
-    let mut replicas = started_in_order(4, None);
+    let mut replicas = started_in_order(4);
     replicas.world.partition(&[1], &[2]);
     assert_eq!(one_side_serves(&mut replicas, &[0, 1, 3], &[2]), Ok(()));
     heals(replicas);
@@ -84,7 +84,7 @@ fn of_two_nodes_with_a_broken_path_the_younger_gives_way() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_path_that_has_healed_is_soon_used_again() {
     for seconds in first_of(1, [12, 20]) {
-        let mut replicas = started_in_order(3, None);
+        let mut replicas = started_in_order(3);
         replicas.world.partition(&[1], &[2]);
         replicas.world.run_for(seconds * S);
         replicas.world.heal();
@@ -99,7 +99,7 @@ fn a_path_that_has_healed_is_soon_used_again() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn the_side_that_gave_way_does_not_win_by_growing_but_takes_over_if_the_other_ends() {
-    let mut replicas = started_in_order(3, None);
+    let mut replicas = started_in_order(3);
     replicas.world.partition(&[0, 1], &[2]);
     replicas.world.run_for(3 * P);
     let newcomers = replicas.start(2);
@@ -113,9 +113,10 @@ fn the_side_that_gave_way_does_not_win_by_growing_but_takes_over_if_the_other_en
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn planted_trust_in_silence_is_found() {
-    let mut replicas = started_in_order(4, Some(Bug::TrustsSilence));
+    let _planted = Bug::TrustsSilence.plant();
+    let mut replicas = started_in_order(4);
     replicas.world.partition(&[1, 2], &[0, 3]);
-    let mut fewer = started_in_order(2, Some(Bug::TrustsSilence));
+    let mut fewer = started_in_order(2);
     fewer.world.partition(&[0], &[1]);
     assert!(one_side_serves(&mut replicas, &[1, 2], &[0, 3]).and(one_side_serves(&mut fewer, &[0], &[1])).is_err());
 }
@@ -123,7 +124,7 @@ fn planted_trust_in_silence_is_found() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn nodes_that_never_reach_each_other_name_the_port() {
-    let mut replicas = Replicas::of(1, None);
+    let mut replicas = Replicas::of(1);
     replicas.start(1);
     replicas.world.partition(&[0], &[1]);
     assert_eq!(one_side_serves(&mut replicas, &[0], &[1]), Ok(()));
@@ -139,7 +140,7 @@ fn nodes_that_never_reach_each_other_name_the_port() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_node_that_loses_only_the_store_gives_way_and_is_unready() {
     for fault in first_of(1, [StoreFault::Down, StoreFault::ReadOnly, StoreFault::Slow(30 * S)]) {
-        let mut replicas = started_in_order(3, None);
+        let mut replicas = started_in_order(3);
         replicas.pools[&0].set_pool_fault(Some(fault));
         replicas.until(P + 2 * S, "the others serve", |replicas| replicas.serve_all(&[1, 2]));
         assert_eq!(one_side_serves(&mut replicas, &[1, 2], &[0]), Ok(()), "{fault:?}");
@@ -155,7 +156,7 @@ fn a_node_that_loses_only_the_store_gives_way_and_is_unready() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_node_is_unready_as_soon_as_its_terms_have_run_out() {
     for fault in [StoreFault::Down, StoreFault::Slow(30 * S)] {
-        let mut replicas = started_in_order(2, None);
+        let mut replicas = started_in_order(2);
         replicas.pools[&0].set_pool_fault(Some(fault));
         replicas.world.run_for(P);
         assert!(replicas.problem(0, "durable_store_lost").is_some(), "{fault:?}");
@@ -163,8 +164,8 @@ fn a_node_is_unready_as_soon_as_its_terms_have_run_out() {
 }
 
 /// The store returns for one node two seconds before it does for the others. Returns whether each has kept its shards.
-fn outage_moves_nothing(bug: Option<Bug>) -> bool {
-    let mut replicas = started_in_order(3, bug);
+fn outage_moves_nothing() -> bool {
+    let mut replicas = started_in_order(3);
     let began = replicas.now();
     replicas.pools.values().for_each(|pool| pool.set_pool_fault(Some(StoreFault::Down)));
     replicas.world.run_for(60 * S);
@@ -181,13 +182,14 @@ fn outage_moves_nothing(bug: Option<Bug>) -> bool {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn after_an_outage_of_the_store_all_have_time_to_renew() {
-    assert!(outage_moves_nothing(None));
+    assert!(outage_moves_nothing());
 }
 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_planted_eviction_after_an_outage_is_found() {
-    assert!(!outage_moves_nothing(Some(Bug::EvictsAfterOutage)));
+    let _planted = Bug::EvictsAfterOutage.plant();
+    assert!(!outage_moves_nothing());
 }
 
 /// Each node takes ten requests a second.
@@ -204,7 +206,7 @@ fn assert_goodput_is_back_within_5_s(replicas: &mut Replicas) {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn goodput_is_back_within_5_s_after_any_outage_of_the_store() {
-    let mut replicas = Replicas::of(3, None);
+    let mut replicas = Replicas::of(3);
     for fault in first_of(1, [StoreFault::Down, StoreFault::ReadOnly]) {
         for outage in [3 * S, 5_500 * MS, 7 * S, 60 * S] {
             replicas.store.set_fault(Some(fault));
@@ -219,7 +221,7 @@ fn goodput_is_back_within_5_s_after_any_outage_of_the_store() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn after_an_outage_also_the_replicas_without_a_share_are_ready_at_once() {
     for outage in first_of(1, [20, 35, 50]) {
-        let mut replicas = Replicas::empty(None);
+        let mut replicas = Replicas::empty();
         replicas.shards = 1;
         replicas.start(3);
         replicas.settle();
@@ -235,7 +237,7 @@ fn after_an_outage_also_the_replicas_without_a_share_are_ready_at_once() {
 
 #[test]
 fn nodes_that_start_before_their_store_wait_for_it() {
-    let mut replicas = Replicas::empty(None);
+    let mut replicas = Replicas::empty();
     replicas.store.set_fault(Some(StoreFault::Down));
     replicas.start(3);
     replicas.world.run_for(60 * S);
@@ -247,7 +249,7 @@ fn nodes_that_start_before_their_store_wait_for_it() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn all_shards_are_served_again_after_a_restore_that_names_other_owners() {
-    let mut replicas = Replicas::of(2, None);
+    let mut replicas = Replicas::of(2);
     let backup = replicas.store.inspect(Tables::clone);
     replicas.start(2);
     replicas.settle();

@@ -25,7 +25,7 @@ fn slowest_since(replicas: &Replicas, since: tokio::time::Instant) -> Duration {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn replicas_scale_to_ten_one_none_and_three_without_a_failed_request() {
-    let mut replicas = Replicas::of(1, None);
+    let mut replicas = Replicas::of(1);
     let began = replicas.now();
     replicas.start(9);
     replicas.settle();
@@ -46,7 +46,7 @@ fn replicas_scale_to_ten_one_none_and_three_without_a_failed_request() {
 #[test]
 fn a_rollout_that_starts_new_ones_first_fails_no_request() {
     for count in [1, 3] {
-        let mut replicas = Replicas::of(count, None);
+        let mut replicas = Replicas::of(count);
         let began = replicas.now();
         for old in 0..2 * count {
             let new = replicas.start(1)[0];
@@ -64,7 +64,7 @@ fn a_rollout_that_starts_new_ones_first_fails_no_request() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_release_that_cannot_load_stays_unready_and_fails_no_request() {
-    let mut replicas = Replicas::of(3, None);
+    let mut replicas = Replicas::of(3);
     replicas.world.start(3, &[]);
     replicas.serve(3, |pool| Arc::new(Wrapper(RefusesFences(pool))));
     for _ in 0..300 {
@@ -79,7 +79,7 @@ fn a_release_that_cannot_load_stays_unready_and_fails_no_request() {
 
 #[test]
 fn the_shards_of_a_killed_process_are_served_within_200_ms_also_by_the_last_survivor() {
-    let mut replicas = Replicas::of(4, None);
+    let mut replicas = Replicas::of(4);
     for killed in [0, 3, 1] {
         replicas.crash(killed);
         let took = replicas.time_to_serve_all(2, Duration::ZERO);
@@ -96,7 +96,7 @@ fn the_shards_of_lost_machines_and_paused_processes_are_served_within_a_second_a
     for (count, lost, is_pause) in
         first_of(2, [(3, &[0][..], true), (3, &[0, 2], false), (2, &[0], false), (12, &[0, 4, 5], false)])
     {
-        let mut replicas = Replicas::of(count, None);
+        let mut replicas = Replicas::of(count);
         let rest = Vec::from_iter((0..count).filter(|node| !lost.contains(node)));
         if is_pause {
             replicas.world.pause(lost[0]);
@@ -119,7 +119,7 @@ fn the_shards_of_lost_machines_and_paused_processes_are_served_within_a_second_a
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_pause_within_the_budget_moves_no_shard() {
-    let mut replicas = Replicas::of(3, None);
+    let mut replicas = Replicas::of(3);
     let began = replicas.now();
     replicas.world.pause(1);
     replicas.world.run_for(5 * S);
@@ -132,7 +132,7 @@ fn a_pause_within_the_budget_moves_no_shard() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_process_whose_application_hangs_is_replaced_although_membership_hears_it() {
-    let mut replicas = Replicas::empty(None);
+    let mut replicas = Replicas::empty();
     replicas.world.run_handlers_in_application();
     replicas.start(3);
     replicas.settle();
@@ -145,7 +145,7 @@ fn a_process_whose_application_hangs_is_replaced_although_membership_hears_it() 
 
 #[test]
 fn a_sole_process_that_was_killed_is_replaced_at_once_in_its_place_and_after_the_budget_elsewhere() {
-    let mut replicas = Replicas::of(1, None);
+    let mut replicas = Replicas::of(1);
     replicas.crash(0);
     replicas.world.start(0, &[]);
     replicas.serve(0, |pool| Arc::new(pool));
@@ -167,7 +167,7 @@ fn a_sole_process_that_was_killed_is_replaced_at_once_in_its_place_and_after_the
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn the_replacement_of_a_lost_machine_may_have_its_name() {
-    let mut replicas = Replicas::of(3, None);
+    let mut replicas = Replicas::of(3);
     replicas.world.partition(&[0], &[1, 2]);
     replicas.crash(0);
     replicas.world.run_for(S);
@@ -181,7 +181,7 @@ fn the_replacement_of_a_lost_machine_may_have_its_name() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn lost_machines_leave_no_problem_behind() {
-    let mut replicas = Replicas::of(3, None);
+    let mut replicas = Replicas::of(3);
     replicas.world.partition(&[0, 1], &[2]);
     [0, 1].into_iter().for_each(|node| replicas.crash(node));
     replicas.world.run_for(13 * P);
@@ -192,7 +192,7 @@ fn lost_machines_leave_no_problem_behind() {
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_killed_replica_is_forgotten_although_rollouts_replace_all_that_saw_it_end() {
-    let mut replicas = Replicas::of(3, None);
+    let mut replicas = Replicas::of(3);
     replicas.spacing = S;
     replicas.crash(0);
     replicas.world.run_for(S);
@@ -209,7 +209,7 @@ fn a_killed_replica_is_forgotten_although_rollouts_replace_all_that_saw_it_end()
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn clocks_that_are_an_hour_off_change_nothing() {
-    let mut replicas = Replicas::of(3, None);
+    let mut replicas = Replicas::of(3);
     let began = replicas.now();
     replicas.world.step_wall_clock(0, 3_600_000);
     replicas.world.step_wall_clock(1, -3_600_000);
@@ -250,7 +250,7 @@ fn a_group_may_have_its_own_connections_to_the_same_database() {
 
 /// Two of three replicas serve it from what `store_for` makes of their first group's store.
 fn add_a_group(rows: usize, store_for: impl Fn(&Arc<dyn Store>, &Replicas) -> Arc<dyn Store>) {
-    let mut replicas = Replicas::empty(None);
+    let mut replicas = Replicas::empty();
     let stores: [Arc<dyn Store>; 3] = std::array::from_fn(|_| Arc::new(replicas.store.pool(4)) as _);
     for (node, store) in stores.iter().enumerate() {
         replicas.world.start(node, &[]);
@@ -285,11 +285,11 @@ fn add_a_group(rows: usize, store_for: impl Fn(&Arc<dyn Store>, &Replicas) -> Ar
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn thousands_of_shards_are_claimed_and_a_slow_store_still_renews_the_terms() {
-    let mut replicas = Replicas::empty(None);
+    let mut replicas = Replicas::empty();
     replicas.shards = 2_500;
     replicas.start(1);
     replicas.settle();
-    let mut replicas = Replicas::of(2, None);
+    let mut replicas = Replicas::of(2);
     let began = replicas.now();
     replicas.store.set_fault(Some(StoreFault::Slow(S)));
     replicas.world.run_for(4 * P);
@@ -301,7 +301,7 @@ fn thousands_of_shards_are_claimed_and_a_slow_store_still_renews_the_terms() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn the_last_survivors_requests_to_lost_machines_end_with_their_eviction() {
     for lost in [&[1, 2][..], &[1, 2, 3]] {
-        let mut replicas = Replicas::of(lost.len() + 1, None);
+        let mut replicas = Replicas::of(lost.len() + 1);
         let began = replicas.now();
         replicas.world.partition(lost, &[0]);
         lost.iter().for_each(|node| replicas.crash(*node));

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cluster_durable::store::{Arbiter, Store, Tables};
-use cluster_durable::{Bug, Durable, DurableError, Entity, Settings, Turn};
+use cluster_durable::{Durable, DurableError, Entity, Settings, Turn};
 use cluster_manager::{Channel, Cluster, HandlerError, Health};
 use cluster_testkit::{SimStore, StackConfig, StackWorld};
 use futures_util::StreamExt as _;
@@ -66,11 +66,10 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    pub(crate) fn empty(bug: Option<Bug>) -> Self {
+    pub(crate) fn empty() -> Self {
         let mut settings = Settings::default();
         settings.arbiter = Some(Arbiter::Store);
         settings.waits_for_store = true;
-        settings.plant(bug);
         Self {
             world: StackWorld::new(StackConfig { lifelines: true, ..StackConfig::default() }, 1),
             store: SimStore::new(Tables::default(), 2 * MS, 64),
@@ -83,8 +82,8 @@ impl Replicas {
         }
     }
 
-    pub(crate) fn of(count: usize, bug: Option<Bug>) -> Self {
-        let mut replicas = Self::empty(bug);
+    pub(crate) fn of(count: usize) -> Self {
+        let mut replicas = Self::empty();
         replicas.start(count);
         replicas.settle();
         replicas

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cluster_durable::Durable;
 use cluster_durable::store::{Store as _, Tables};
-use cluster_durable::{Bug, Durable};
+use cluster_sites::internal::Bug;
 use cluster_testkit::{SimStore, StoreFault};
 use futures_util::future::join_all;
 
@@ -20,8 +21,8 @@ const PREVIEW: usize = 2;
 /// What [`handlers`] returns if a write has failed.
 const FAILED: usize = usize::MAX;
 
-fn production(bug: Option<Bug>) -> Replicas {
-    let mut replicas = Replicas::empty(bug);
+fn production() -> Replicas {
+    let mut replicas = Replicas::empty();
     replicas.spacing = S;
     replicas.start(2);
     replicas.settle();
@@ -40,8 +41,8 @@ fn start_preview(replicas: &mut Replicas) -> SimStore<Tables> {
     copy
 }
 
-fn with_preview(bug: Option<Bug>) -> (Replicas, SimStore<Tables>) {
-    let mut replicas = production(bug);
+fn with_preview() -> (Replicas, SimStore<Tables>) {
+    let mut replicas = production();
     let copy = start_preview(&mut replicas);
     replicas.until(2 * P, "the preview serves its copy", |replicas| replicas.serve_all(&[PREVIEW]));
     (replicas, copy)
@@ -77,8 +78,8 @@ fn handlers(replicas: &mut Replicas, node: usize) -> Vec<usize> {
     BTreeSet::from_iter(replicas.world.block_on(join_all((0..48).map(write)))).into_iter().collect()
 }
 
-fn handlers_in_outage(fault: StoreFault, bug: Option<Bug>) -> Vec<usize> {
-    let (mut replicas, _copy) = with_preview(bug);
+fn handlers_in_outage(fault: StoreFault) -> Vec<usize> {
+    let (mut replicas, _copy) = with_preview();
     replicas.store.set_fault(Some(fault));
     replicas.world.run_for(P + S);
     let in_outage = handlers(&mut replicas, 0);
@@ -92,18 +93,19 @@ fn handlers_in_outage(fault: StoreFault, bug: Option<Bug>) -> Vec<usize> {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_without_its_database_passes_no_request_to_a_copy() {
     for fault in [StoreFault::Down, StoreFault::ReadOnly, StoreFault::Slow(30 * S)] {
-        assert_eq!(handlers_in_outage(fault, None), [FAILED], "{fault:?}");
+        assert_eq!(handlers_in_outage(fault), [FAILED], "{fault:?}");
     }
 }
 
 #[test]
 fn planted_trust_in_strangers_is_found() {
-    assert!(handlers_in_outage(StoreFault::Down, Some(Bug::TrustsStrangers)).contains(&PREVIEW));
+    let _planted = Bug::TrustsStrangers.plant();
+    assert!(handlers_in_outage(StoreFault::Down).contains(&PREVIEW));
 }
 
 #[test]
 fn a_preview_that_loses_its_copy_passes_no_request_to_production() {
-    let (mut replicas, copy) = with_preview(None);
+    let (mut replicas, copy) = with_preview();
     copy.set_fault(Some(StoreFault::Down));
     replicas.world.run_for(P + S);
     assert_eq!(handlers(&mut replicas, PREVIEW), [FAILED]);
@@ -111,7 +113,7 @@ fn a_preview_that_loses_its_copy_passes_no_request_to_production() {
 
 #[test]
 fn a_preview_does_not_trust_copied_rows_even_if_a_later_copy_has_higher_beats() {
-    let mut replicas = production(None);
+    let mut replicas = production();
     let copy = start_preview(&mut replicas);
     assert_eq!(handlers(&mut replicas, PREVIEW), [FAILED]);
     let later = replicas.store.inspect(Tables::clone);
@@ -124,7 +126,7 @@ fn a_preview_does_not_trust_copied_rows_even_if_a_later_copy_has_higher_beats() 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_that_starts_or_restarts_without_its_database_passes_no_request_on() {
-    let (mut replicas, _copy) = with_preview(None);
+    let (mut replicas, _copy) = with_preview();
     replicas.store.set_fault(Some(StoreFault::Down));
     replicas.crash(1);
     for node in [1, 3] {
@@ -141,7 +143,7 @@ fn a_replica_that_starts_or_restarts_without_its_database_passes_no_request_on()
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn an_evicted_replica_reaches_only_its_true_peers_until_and_after_it_has_a_new_row() {
-    let (mut replicas, _copy) = with_preview(None);
+    let (mut replicas, _copy) = with_preview();
     replicas.pools[&0].set_pool_fault(Some(StoreFault::Down));
     replicas.world.run_for(P + 2 * S);
     assert_eq!(handlers(&mut replicas, 0), [1]);
@@ -159,7 +161,7 @@ fn an_evicted_replica_reaches_only_its_true_peers_until_and_after_it_has_a_new_r
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_without_its_database_follows_a_rollout_of_all_its_peers() {
-    let (mut replicas, _copy) = with_preview(None);
+    let (mut replicas, _copy) = with_preview();
     replicas.pools[&0].set_pool_fault(Some(StoreFault::Down));
     replicas.world.run_for(P + 2 * S);
     for (old, new) in [(1, 3), (3, 4)] {
@@ -175,7 +177,7 @@ fn a_replica_without_its_database_follows_a_rollout_of_all_its_peers() {
 #[test]
 fn a_stranger_gets_no_requests_by_taking_the_name_of_a_server() {
     for has_same_address in [true, false] {
-        let mut replicas = production(None);
+        let mut replicas = production();
         let copy = copy_of(&replicas);
         replicas.store.set_fault(Some(StoreFault::Down));
         replicas.world.run_for(S);
@@ -201,7 +203,7 @@ fn a_stranger_gets_no_requests_by_taking_the_name_of_a_server() {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn a_replica_that_shuts_down_calls_its_peer_but_no_stranger_who_takes_that_name() {
     for (stranger, is_orderly) in [(1, false), (1, true), (PREVIEW, false), (PREVIEW, true)] {
-        let mut replicas = production(None);
+        let mut replicas = production();
         let copy = copy_of(&replicas);
         begin_long_shutdown(&mut replicas, 0);
         assert_eq!(handlers(&mut replicas, 0), [1]);
@@ -227,7 +229,7 @@ fn a_replica_that_shuts_down_calls_its_peer_but_no_stranger_who_takes_that_name(
 
 #[test]
 fn a_second_handle_on_a_replica_calls_the_servers_of_its_database() {
-    let (mut replicas, _copy) = with_preview(None);
+    let (mut replicas, _copy) = with_preview();
     for (node, servers) in [(0, &[0, 1][..]), (PREVIEW, &[PREVIEW])] {
         let cluster = replicas.world.cluster(node).clone();
         let second = replicas.world.block_on(async { Durable::new(&cluster, "marks", replicas.shards) }).unwrap();
@@ -248,7 +250,7 @@ fn stalled_database() -> SimStore<Tables> {
 
 #[test]
 fn after_a_serve_that_fails_or_is_cancelled_a_node_calls_as_before_and_can_still_serve() {
-    let mut replicas = production(None);
+    let mut replicas = production();
     let with_other_count = SimStore::new(Tables::default(), 2 * MS, 4);
     replicas.world.block_on(with_other_count.open("marks", replicas.shards + 1, 0)).unwrap();
     start_caller(&mut replicas, 2);
@@ -266,7 +268,7 @@ fn after_a_serve_that_fails_or_is_cancelled_a_node_calls_as_before_and_can_still
 
 #[test]
 fn a_cancelled_serve_neither_ends_the_wait_of_another_nor_the_calls_of_a_shutdown() {
-    let mut replicas = production(None);
+    let mut replicas = production();
     start_on(&mut replicas, 2, 0, &stalled_database());
     begin_long_shutdown(&mut replicas, 0);
     for (node, handler) in [(2, FAILED), (0, 1)] {
@@ -277,7 +279,7 @@ fn a_cancelled_serve_neither_ends_the_wait_of_another_nor_the_calls_of_a_shutdow
 
 #[test]
 fn a_replica_that_shuts_down_follows_a_restart_of_its_peer() {
-    let mut replicas = production(None);
+    let mut replicas = production();
     replicas.start(1);
     replicas.settle();
     begin_long_shutdown(&mut replicas, 0);
@@ -292,7 +294,7 @@ fn a_replica_that_shuts_down_follows_a_restart_of_its_peer() {
 #[test]
 fn health_names_a_stranger_on_both_sides_until_it_stops() {
     let (log, _guard) = Log::capture();
-    let (mut replicas, _copy) = with_preview(None);
+    let (mut replicas, _copy) = with_preview();
     replicas.world.run_for(P + S);
     for (node, other) in [(0, PREVIEW), (1, PREVIEW), (PREVIEW, 0)] {
         let named = format!("{} at {}", replicas.world.name(other), replicas.world.cluster(other).advertised_addr());
@@ -309,7 +311,7 @@ fn health_names_a_stranger_on_both_sides_until_it_stops() {
 
 #[test]
 fn a_preview_without_a_seed_stays_apart_so_a_member_that_only_calls_reaches_production() {
-    let mut replicas = production(None);
+    let mut replicas = production();
     let copy = copy_of(&replicas);
     replicas.world.run_for(2 * S);
     replicas.world.start(PREVIEW, &[]);
@@ -324,7 +326,7 @@ fn a_preview_without_a_seed_stays_apart_so_a_member_that_only_calls_reaches_prod
 #[test]
 fn a_newcomer_whose_clock_is_off_joins_once_it_has_seen_a_heartbeat() {
     for offset_ms in [10_000, -10_000] {
-        let mut replicas = production(None);
+        let mut replicas = production();
         replicas.world.start(2, &[]);
         replicas.world.step_wall_clock(2, offset_ms);
         replicas.serve(2, |pool| Arc::new(pool));
@@ -335,7 +337,7 @@ fn a_newcomer_whose_clock_is_off_joins_once_it_has_seen_a_heartbeat() {
 #[test]
 fn a_member_that_only_calls_stays_with_its_database_through_an_outage_and_a_redeployment() {
     let (caller, preview, successor) = (2, 3, 4);
-    let mut replicas = production(None);
+    let mut replicas = production();
     start_caller(&mut replicas, caller);
     assert_eq!(handlers(&mut replicas, caller), [0, 1]);
     let (original, copy) = (replicas.store.clone(), copy_of(&replicas));
@@ -364,7 +366,7 @@ fn a_member_that_only_calls_stays_with_its_database_through_an_outage_and_a_rede
 fn a_member_that_only_calls_and_finds_two_databases_calls_neither_until_it_is_replaced() {
     let (original, copy) = (&[0, 1][..], &[PREVIEW][..]);
     for (stopped, left) in [(copy, original), (original, copy)] {
-        let (mut replicas, _copy) = with_preview(None);
+        let (mut replicas, _copy) = with_preview();
         start_caller(&mut replicas, 3);
         assert_eq!(handlers(&mut replicas, 3), [FAILED]);
         replicas.world.run_for(P);
@@ -383,7 +385,7 @@ fn a_member_that_only_calls_and_finds_two_databases_calls_neither_until_it_is_re
 
 #[test]
 fn a_member_that_only_calls_takes_no_replica_without_its_database_for_another_side() {
-    let mut replicas = production(None);
+    let mut replicas = production();
     replicas.pools[&0].set_pool_fault(Some(StoreFault::Down));
     replicas.world.run_for(P + 2 * S);
     for old in [1, 2] {

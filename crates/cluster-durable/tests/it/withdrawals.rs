@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use cluster_durable::DurableError;
 use cluster_durable::store::{self, Commit, Head, Lookup, Receipt, Tables};
-use cluster_durable::{Bug, DurableError};
 use cluster_manager::types::Seed;
+use cluster_sites::internal::Bug;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 
@@ -90,8 +91,8 @@ fn a_renewed_timer_is_replaced_and_cancelled_after_a_failure_or_a_mark() {
 
 /// Each key withdraws a timer at a drawn moment around the time at which it is read, marked and run. It appends `|` in the
 /// same turn, and leaves a later message. Returns the texts.
-fn race(withdrawal: &Step, bug: Option<Bug>) -> Vec<String> {
-    let mut fleet = Fleet::with(|settings| settings.plant(bug));
+fn race(withdrawal: &Step) -> Vec<String> {
+    let mut fleet = Fleet::new();
     let keys = Vec::from_iter((0..120).map(|key| key.to_string()));
     for round in 0..3 {
         let keys = &keys[40 * round..][..40];
@@ -126,18 +127,20 @@ fn race(withdrawal: &Step, bug: Option<Bug>) -> Vec<String> {
 #[test]
 fn a_cancelled_timer_never_runs_although_it_has_been_read() {
     let withdrawal = Step::All(vec![cancel("t"), append("c")]);
-    let texts = race(&withdrawal, None);
+    let texts = race(&withdrawal);
     assert!(texts.iter().all(|text| text == "xc|" || text == "c|"), "{texts:?}");
     assert!(texts.contains(&"xc|".into()) && texts.contains(&"c|".into()));
-    assert!(race(&withdrawal, Some(Bug::RunsWithdrawnMessages)).contains(&"cx|".into()));
+    let _planted = Bug::RunsWithdrawnMessages.plant();
+    assert!(race(&withdrawal).contains(&"cx|".into()));
 }
 
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn an_erased_message_never_runs_and_a_later_one_does() {
-    let texts = race(&Step::Erase, None);
+    let texts = race(&Step::Erase);
     assert!(texts.iter().all(|text| text == "|"), "{texts:?}");
-    assert!(race(&Step::Erase, Some(Bug::RunsWithdrawnMessages)).contains(&"x|".into()));
+    let _planted = Bug::RunsWithdrawnMessages.plant();
+    assert!(race(&Step::Erase).contains(&"x|".into()));
 }
 
 #[test]

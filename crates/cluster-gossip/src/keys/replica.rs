@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster_sites::planted;
 use cluster_types::{Instant, Life, NodeId};
 
 use super::MEMBER_SIZE_MAX;
@@ -12,7 +13,6 @@ use super::inbox::Inbox;
 use super::member::MemberKeys;
 use super::neighbours::{Neighbours, Outgoing};
 use super::outbox::Outbox;
-use super::planted::Bug;
 use super::signed::{Draft, Notary, Signed};
 use super::source::{Source, Sources};
 use super::store::Store;
@@ -41,7 +41,6 @@ pub struct Replica {
     detours: Detours,
     lacking: BTreeMap<NodeId, Lack>,
     refused: u64,
-    bug: Option<Bug>,
 }
 
 impl Replica {
@@ -50,14 +49,7 @@ impl Replica {
     pub fn new(own: NodeId, seal: Arc<dyn Seal>, hash: HashFn) -> Self {
         let (store, sources, neighbours) = (Store::new(own.clone()), Sources::default(), Neighbours::default());
         let (notary, lacking) = (Notary { seal, hash }, BTreeMap::new());
-        Self { own, notary, store, sources, neighbours, detours: Detours::default(), lacking, refused: 0, bug: None }
-    }
-
-    /// The same replica with a planted bug: a test of the tests.
-    #[cfg(feature = "planted")]
-    #[must_use]
-    pub fn with_bug(self, bug: Option<Bug>) -> Self {
-        Self { bug, ..self }
+        Self { own, notary, store, sources, neighbours, detours: Detours::default(), lacking, refused: 0 }
     }
 
     /// Limits the size of the other members' keys. Keys that are held stay until they grow.
@@ -87,7 +79,7 @@ impl Replica {
         if let Some(former) = self.sources.take(node) {
             self.neighbours.iter_mut().for_each(|(_, neighbour)| neighbour.inbox.settle(node, former.life, u64::MAX));
             self.lacking.remove(node);
-            if !Bug::KeepsTheDead.is(self.bug) {
+            if !planted!(KeepsTheDead) {
                 self.drop_keys(node, former.life);
             }
             self.use_room(now);
@@ -132,7 +124,7 @@ impl Replica {
 
     /// Handles the outcome of a message: it was answered, or it may be lost.
     pub fn handle_sent(&mut self, now: Instant, peer: &NodeId, number: u64, is_answered: bool) {
-        if self.neighbours.note_sent(now, peer, number, is_answered) && !is_answered && !Bug::IgnoresLoss.is(self.bug) {
+        if self.neighbours.note_sent(now, peer, number, is_answered) && !is_answered && !planted!(IgnoresLoss) {
             self.restart(now, peer, true);
         }
     }
@@ -277,7 +269,7 @@ impl Replica {
         if source.peer.as_ref() != Some(peer) || source.life != part.offer.life {
             return self.request(peer, node, Item::Stop(node.clone()));
         }
-        if !self.store.is_news(node, &part.offer) && !Bug::AcceptsOlder.is(self.bug) {
+        if !self.store.is_news(node, &part.offer) && !planted!(AcceptsOlder) {
             return;
         }
         if part.base > self.store.version(node) {
@@ -307,7 +299,7 @@ impl Replica {
         let certificate = held.filter(|_| certificate.is_empty()).map_or(certificate, |held| held.certificate.clone());
         let mut signed = Signed { draft, proof: proof?, certificate, hops: offer.hops.saturating_add(1) };
         let is_valid = signed.draft.keys.size() <= MEMBER_SIZE_MAX && self.notary.verify(node, &mut signed);
-        (is_valid || Bug::BelievesForwarders.is(self.bug)).then_some(signed)
+        (is_valid || planted!(BelievesForwarders)).then_some(signed)
     }
 
     fn refuse(&mut self, now: Instant, node: &NodeId, source: &mut Source, is_whole: bool) {
@@ -329,7 +321,7 @@ impl Replica {
         }
         source.expect_nothing();
         let (offerers, _) = self.neighbours.offerers(&self.store, node, source.life);
-        let Some(next) = source.next_of(node, &offerers).filter(|_| !Bug::NeverSwitches.is(self.bug)) else { return };
+        let Some(next) = source.next_of(node, &offerers).filter(|_| !planted!(NeverSwitches)) else { return };
         if source.peer.as_ref() == Some(next) {
             // No other neighbour has more, and this one sends what it has without another offer.
             self.neighbours.get_mut(next).into_iter().for_each(|neighbour| neighbour.inbox.drop_offer(node));
@@ -397,7 +389,7 @@ impl Replica {
     }
 
     fn drop_keys(&mut self, node: &NodeId, life: Life) {
-        let shown = if Bug::ForgetsFloor.is(self.bug) { 0 } else { self.store.version(node) };
+        let shown = if planted!(ForgetsFloor) { 0 } else { self.store.version(node) };
         self.store.raise_floor(node, life, shown);
         self.store.remove(node);
         self.neighbours.iter_mut().for_each(|(_, neighbour)| neighbour.outbox.forget(node));

@@ -28,7 +28,6 @@ use super::output::SwimStats;
 use super::standing::quorum::QuorumTracker;
 use crate::config::SwimConfig;
 use crate::plan::ProbePlan;
-use crate::planted::Bug;
 use crate::seal::{NoSeal, Proof, Seal};
 use outbox::Outbox;
 use timers::Timers;
@@ -112,10 +111,5 @@ impl Shared {
             draws,
             stats: SwimStats::default(),
         }
-    }
-
-    /// Whether a bug is planted.
-    pub(super) fn has_bug(&self, bug: Bug) -> bool {
-        self.config.has(bug)
     }
 }

@@ -16,7 +16,7 @@ const MS: Duration = Duration::from_millis(1);
 
 /// Members that all know each other. Each is linked to the next `reach` ones.
 fn cluster(count: usize, reach: usize) -> Net {
-    let mut net = Net::new(count, 1, |replica| replica);
+    let mut net = Net::new(count, 1);
     for (a, b) in (0..count).flat_map(|a| (0..count).map(move |b| (a, b))) {
         net.tell(a, b, true);
         if a < b && b - a <= reach {

@@ -9,10 +9,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::ClusterConfig;
-use cluster_manager::pool::planted::Bug;
 use cluster_manager::types::Seed;
 use cluster_manager::types::seed::Draws;
+use cluster_sites::internal::Bug;
 use cluster_testkit::net::{Bandwidth, Latency};
 use cluster_testkit::simulation::SEED_VARIABLE;
 use cluster_testkit::{LinkModel, StackConfig, StackWorld};
@@ -66,9 +65,8 @@ impl Application {
     }
 
     /// Returns how much was promised if the report is clean, or else what is missing.
-    fn run(&self, seed: u64, bug: Option<Bug>) -> Result<usize, String> {
-        let configure = move |config: &mut ClusterConfig| config.pool.bug = bug;
-        let config = StackConfig { configure: Some(Arc::new(configure)), lifelines: true, ..Default::default() };
+    fn run(&self, seed: u64) -> Result<usize, String> {
+        let config = StackConfig { lifelines: true, ..Default::default() };
         let mut world = StackWorld::new(config, seed);
         world.start_cluster(2);
         world.run_for(3 * S);
@@ -107,7 +105,7 @@ fn seeds(default: Range<u64>) -> Range<u64> {
 #[test]
 fn drawn_shutdowns_are_clean_only_if_all_that_was_finished_has_arrived() {
     let seeds = seeds(0..sized(20, 100));
-    let outcomes = Vec::from_iter(seeds.map(|seed| Application::draw(seed).run(seed, None)));
+    let outcomes = Vec::from_iter(seeds.map(|seed| Application::draw(seed).run(seed)));
     let failures = Vec::from_iter(outcomes.iter().filter_map(|outcome| outcome.clone().err()));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     let promised: usize = outcomes.iter().flatten().sum();
@@ -116,7 +114,9 @@ fn drawn_shutdowns_are_clean_only_if_all_that_was_finished_has_arrived() {
 
 #[test]
 fn a_shutdown_that_cuts_finished_streams_is_found() {
-    let is_found = |seed: &u64| Application::draw(*seed).run(*seed, Some(Bug::CutsFinishedStreams)).is_err();
+    let planted = Bug::CutsFinishedStreams.plant();
+    let is_found = |seed: &u64| Application::draw(*seed).run(*seed).is_err();
     let seed = (0..100).find(is_found).expect("no seed loses anything");
-    Application::draw(seed).run(seed, None).unwrap();
+    drop(planted);
+    Application::draw(seed).run(seed).unwrap();
 }

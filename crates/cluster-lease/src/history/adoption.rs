@@ -1,11 +1,10 @@
 //! Whether a node takes over the era that another one reports.
 
+use cluster_sites::planted;
 use cluster_types::{Instant, NodeId};
 
 use super::reports::{Report, Reports};
-use crate::config::LeaseConfig;
 use crate::message::{Era, Record};
-use crate::planted::Bug;
 use crate::roster::Roster;
 
 /// What the answer depends on.
@@ -13,7 +12,6 @@ pub(super) struct Adoption<'a> {
     pub(super) now: Instant,
     pub(super) started: Instant,
     pub(super) own: &'a NodeId,
-    pub(super) config: &'a LeaseConfig,
     pub(super) wish: Option<&'a Roster>,
     pub(super) record: &'a Record,
     pub(super) reports: &'a Reports,
@@ -25,7 +23,7 @@ impl<'a> Adoption<'a> {
         let is_adopted = |(from, report, theirs): &(&NodeId, &Report, &Era)| match &self.record.era {
             _ if *from == self.own => false,
             None => self.begins_with(report, theirs),
-            Some(era) if self.config.has(Bug::AdoptsAnyHistory) => theirs.number > era.number,
+            Some(era) if planted!(AdoptsAnyHistory) => theirs.number > era.number,
             Some(era) => report.contradicts(era) && self.replaces(era, from, report, theirs),
         };
         self.reports.eras().filter(is_adopted).map(|(.., era)| era).max_by_key(|era| era.number)
@@ -43,7 +41,7 @@ impl<'a> Adoption<'a> {
             // The application may be about to give a roster. A bystander would carry the era to voters that begin anew.
             None => is_voter && self.now >= votes_from,
             Some(wish) if is_voter => {
-                self.config.has(Bug::TrustsLostRecord)
+                planted!(TrustsLostRecord)
                     || report.pledge() == Some(wish)
                     || self.reports.confirm(self.own, theirs, wish, votes_from)
             }

@@ -7,7 +7,6 @@ use cluster_types::{Instant, Life, NodeId, Seed};
 
 use super::roster;
 use super::world::{index_of, name_of};
-use crate::planted::Bug;
 use crate::{Era, Held, Lease, LeaseConfig, Name, Packet, Part, Record, Recovery, RecoveryError, Roster};
 
 pub(super) const P: Duration = Duration::from_millis(6_400);
@@ -57,7 +56,6 @@ pub(super) struct Fleet {
     pub(super) terms: BTreeMap<Name, Vec<(usize, u64)>>,
     pub(super) had_two_leaders: bool,
     pub(super) had_falling_token: bool,
-    pub(super) bug: Option<Bug>,
 }
 
 impl Fleet {
@@ -85,7 +83,7 @@ impl Fleet {
         let boot_ms = self.wall_clock(i).as_millis().try_into().unwrap();
         let machine = &mut self.machines[i];
         machine.starts += 1;
-        let config = LeaseConfig { bug: self.bug, ..LeaseConfig::new(machine.term) };
+        let config = LeaseConfig::new(machine.term);
         let life = Life::new(boot_ms, machine.starts);
         let mut lease = Lease::new(name_of(i), life, config, machine.disk.clone(), self.now);
         machine.flags.iter().for_each(|roster| lease.set_roster(roster.clone()));

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use cluster_sites::internal::Bug;
 use cluster_types::Seed;
 use outside_tools::{first_of, sized};
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -10,7 +11,6 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 use super::fleet::{Fleet, MS, NODES, P, nodes, record_without_identity};
 use super::world::{index_of, name_of};
 use super::{ONE_LEADER, TOKENS_RISE, roster};
-use crate::planted::Bug;
 use crate::{Era, Part, Record, Recovery, Roster};
 
 const A_LEADER: &str = "an intact majority has a leader for each name";
@@ -157,6 +157,7 @@ impl Site {
     }
 }
 
+/// Its bug is planted for each step, because the checker takes them on threads of its own.
 #[derive(Debug, Clone, Copy)]
 struct Operators(Option<Bug>);
 
@@ -165,7 +166,8 @@ impl Model for Operators {
     type Action = Act;
 
     fn init_states(&self) -> Vec<Self::State> {
-        vec![(Site::new(|fleet| fleet.bug = self.0), 0)]
+        let _planted = self.0.map(Bug::plant);
+        vec![(Site::new(|_| {}), 0)]
     }
 
     fn actions(&self, (_, acts): &Self::State, actions: &mut Vec<Act>) {
@@ -176,6 +178,7 @@ impl Model for Operators {
     }
 
     fn next_state(&self, (site, acts): &Self::State, act: Act) -> Option<Self::State> {
+        let _planted = self.0.map(Bug::plant);
         let mut site = site.clone();
         site.apply(act);
         site.fleet.run(2 * P);

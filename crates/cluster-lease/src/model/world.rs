@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use cluster_types::{Instant, Life, NodeId};
 
-use crate::planted::Bug;
 use crate::{Lease, LeaseConfig, Packet, Record, Roster};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -59,7 +58,6 @@ pub(super) struct Setup {
     pub(super) has_disks: bool,
     /// The node that asks for grants of twice the duration, until it restarts.
     pub(super) slow: Option<usize>,
-    pub(super) bug: Option<Bug>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -92,7 +90,7 @@ pub(super) fn index_of(node: &NodeId) -> usize {
 /// The wall clock is the same at each start, so it does nothing for the tokens.
 fn boot(setup: &Setup, i: usize, lives: u32, now: Instant, disk: Record, roster: Roster) -> Node {
     let term = TICK * if setup.slow == Some(i) && lives == 1 { 6 } else { 3 };
-    let config = LeaseConfig { term, renewals: 3, retry: TICK, drift_one_in: 3, cannot_vote: false, bug: setup.bug };
+    let config = LeaseConfig { term, renewals: 3, retry: TICK, drift_one_in: 3, cannot_vote: false };
     let mut lease = Lease::new(name_of(i), Life::new(1, lives), config, disk.clone(), now);
     lease.set_roster(roster.clone());
     lease.campaign(NAME.into(), false);

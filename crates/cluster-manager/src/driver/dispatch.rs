@@ -3,18 +3,18 @@
 use std::net::SocketAddr;
 
 use cluster_pool::{CloseCode, DialTarget};
+use cluster_sites::planted;
 use cluster_types::{Claim, NodeId, State};
 
 use super::Driver;
 use super::log::log;
 use crate::engine::Output;
-use crate::planted::Bug;
 
 impl Driver {
     /// Used only by a planted bug.
     fn is_forgotten(&self, target: &DialTarget) -> bool {
         let held = target.node.as_ref().and_then(|node| self.engine.swim().member(node));
-        self.has(Bug::NeverReconnect) && held.is_some_and(|member| !member.state().is_live())
+        planted!(NeverReconnect) && held.is_some_and(|member| !member.state().is_live())
     }
 
     /// Such a node has no control links. It no longer refutes or leaves, and any link would make it a member again.

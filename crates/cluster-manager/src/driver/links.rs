@@ -6,13 +6,13 @@ use std::sync::Arc;
 use cluster_gossip::seal::Proof;
 use cluster_gossip::{PeerInfo, Seal as _};
 use cluster_pool::{CloseCode, DialError, Hello, HelloError, InboundRequest, Link, PoolEvent};
+use cluster_sites::planted;
 use cluster_types::{EventKind, Instant, JoinFailure, NodeId};
 
 use super::{Driver, reach};
 use crate::engine::DialFailure;
 use crate::joining::clock_skew;
 use crate::joining::join::SeedFailure;
-use crate::planted::Bug;
 
 impl Driver {
     pub(super) fn handle_pool(&mut self, now: Instant, event: PoolEvent) {
@@ -32,7 +32,7 @@ impl Driver {
                     now,
                     EventKind::LinkDown { node: link.node().clone(), incarnation: link.remote().incarnation, reason },
                 );
-                if !self.has(Bug::ForgetLinkDown) {
+                if !planted!(ForgetLinkDown) {
                     self.engine.handle_link_down(now, link.node(), link.life());
                 }
             }

@@ -41,9 +41,6 @@ pub struct LeaseSetup {
     pub needs_majority: bool,
     /// Whether the node lacks the state file that a voter needs.
     pub cannot_vote: bool,
-    /// A planted bug.
-    #[doc(hidden)]
-    pub bug: Option<cluster_lease::planted::Bug>,
 }
 
 /// The lease of a node, and its admission.
@@ -69,7 +66,6 @@ impl Leases {
     pub(super) fn new(now: Instant, swim: &Swim, setup: LeaseSetup) -> Self {
         let mut config = LeaseConfig::new(swim.config().budget.total());
         config.cannot_vote = setup.cannot_vote;
-        config.bug = setup.bug;
         let mut lease = Lease::new(swim.own().node.clone(), swim.own().life, config, setup.saved, now);
         setup.roster.into_iter().for_each(|roster| lease.set_roster(roster));
         Self {

@@ -9,6 +9,7 @@ use cluster_gossip::seal::PROOFS;
 use cluster_gossip::{SharedNodeRegistry, Swim};
 use cluster_pool::identity::{CredentialsSource, Renewal, Signatures};
 use cluster_pool::{ConnectionPool, Credentials, Hello, PoolEvent, Router, Serving, SpannedSpawner, Spawner};
+use cluster_sites::planted;
 use cluster_types::{Claim, ClusterName, Incarnation, Life, NodeId, Seed};
 use tokio::sync::{SetOnce, mpsc};
 
@@ -29,7 +30,6 @@ use crate::joining::lookups::Lookups;
 use crate::joining::name_guard::NameGuard;
 use crate::machine::clock::Clock;
 use crate::machine::host::Host;
-use crate::planted::Bug;
 use crate::services::keys::{ANNOUNCEMENTS, KeyContext, KeySpace, Keys};
 use crate::services::leading::Leading;
 use crate::services::peers::{PeerContext, Peers};
@@ -78,15 +78,13 @@ impl Assembly {
         let clock = Clock::start(Arc::clone(&host.wall_clock));
         let own = first_claim(node, addr, &config, clock.start_unix_ms(), host.seed);
         let registry = SharedNodeRegistry::new(node.clone());
-        #[cfg(feature = "planted")]
-        let registry = registry.with_bug(config.swim.bug);
         let own_addrs = OwnAddrs::new(bound, advertised, |ip| clock.has_address(ip));
         Ok(Self { host, config, span, own, cluster, clock, registry, is_second_spare, own_addrs })
     }
 
     pub(super) fn peer_cache(&self, state: Option<PathBuf>) -> Result<PeerCache, StartError> {
         let Self { host, config, own, .. } = self;
-        let file = (state.filter(|_| config.planted() != Some(Bug::RememberNobody)), config.planted());
+        let file = state.filter(|_| !planted!(RememberNobody));
         let (storage, names) = (Arc::clone(&host.storage), (self.cluster.clone(), own.node.clone(), own.addr));
         PeerCache::start(file, storage, names, config.swim.reap_after, self.registry.clone(), &*host.spawner)
     }
@@ -185,8 +183,7 @@ impl Assembly {
         if self.config.drained {
             set_drained(&leading, true);
         }
-        let setup =
-            LeaseSetup { saved, roster, trust_kernel, expect, needs_majority, cannot_vote: !may_vote, bug: None };
+        let setup = LeaseSetup { saved, roster, trust_kernel, expect, needs_majority, cannot_vote: !may_vote };
         engine.set_up_lease(self.clock.now(), setup);
         (Arc::clone(&leading), LeaseKeeper::new(leading, writer))
     }

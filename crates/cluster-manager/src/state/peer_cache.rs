@@ -10,6 +10,7 @@ use std::time::Duration;
 use cluster_gossip::traits::NodeRegistry;
 use cluster_lease::Record;
 use cluster_pool::Spawner;
+use cluster_sites::planted;
 use cluster_types::{ClusterName, Delivery, NodeId, State};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -20,7 +21,6 @@ use super::absentees::{Absentees, boot_ms};
 use super::state_file::{self, Remembered, StateFile};
 use crate::error::StartError;
 use crate::machine::storage::Storage;
-use crate::planted::Bug;
 
 /// The shortest time between two writes, however much changes.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -81,14 +81,12 @@ struct Writer {
     last_error: Option<String>,
     /// The number of failed writes in a row.
     failures: u32,
-    /// A planted bug.
-    bug: Option<Bug>,
 }
 
 impl PeerCache {
     /// Reads the file and starts the task that keeps it up to date.
     pub(crate) fn start(
-        (path, bug): (Option<PathBuf>, Option<Bug>),
+        path: Option<PathBuf>,
         storage: Arc<dyn Storage>,
         (cluster, own, addr): (ClusterName, NodeId, SocketAddr),
         reap_after: Duration,
@@ -107,8 +105,7 @@ impl PeerCache {
                 tasks,
             });
         };
-        let mut file = StateFile::new(&path, cluster, own.clone());
-        file.overwrites_damaged = Bug::OverwriteDamaged.is(bug);
+        let file = StateFile::new(&path, cluster, own.clone());
         clear_unfinished(&*storage, &path);
         let read = file.read_from(&*storage).map_err(|source| StartError::State { path: path.clone(), source })?;
         let set_aside = read.as_ref().err().map(|reason| set_aside(&*storage, &path, reason));
@@ -135,7 +132,6 @@ impl PeerCache {
             is_record_awaited: false,
             last_error: None,
             failures: 0,
-            bug,
         };
         let (last, end) = (finish.clone(), stop.clone());
         spawner.spawn(Box::pin(tasks.track_future(async move {
@@ -262,7 +258,7 @@ impl Writer {
     }
 
     async fn save(&mut self) {
-        if Bug::DiskErrorEndsMemory.is(self.bug) && self.last_error.is_some() {
+        if planted!(DiskErrorEndsMemory) && self.last_error.is_some() {
             return;
         }
         let error = self.write().await.err().map(|error| error.to_string());

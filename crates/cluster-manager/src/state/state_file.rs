@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_lease::Record;
 use cluster_pool::input;
+use cluster_sites::planted;
 use cluster_types::{ClusterName, Features, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -113,8 +114,6 @@ pub struct StateFile {
     path: PathBuf,
     cluster: ClusterName,
     node: NodeId,
-    /// A planted bug.
-    pub(crate) overwrites_damaged: bool,
 }
 
 /// The result of reading a state file.
@@ -136,7 +135,7 @@ pub enum Loaded {
 impl StateFile {
     /// The state file of `node` at `path`.
     pub fn new(path: impl Into<PathBuf>, cluster: ClusterName, node: NodeId) -> Self {
-        Self { path: path.into(), cluster, node, overwrites_damaged: false }
+        Self { path: path.into(), cluster, node }
     }
 
     /// The path of the file.
@@ -174,7 +173,7 @@ impl StateFile {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
         }
         match read.map(|bytes| self.parse(&bytes)) {
-            Ok(Err(_)) if self.overwrites_damaged => Ok(Ok(None)),
+            Ok(Err(_)) if planted!(OverwriteDamaged) => Ok(Ok(None)),
             Ok(parsed) => Ok(parsed.map(Some)),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Ok(None)),
             Err(e) => Err(e),

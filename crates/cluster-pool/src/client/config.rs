@@ -11,7 +11,6 @@ use cluster_types::Seed;
 
 use super::error::ClientError;
 use super::retry_budget::RetryBudget;
-use crate::planted::Bug;
 use crate::pool::PoolConfig;
 
 /// How the next host is chosen.
@@ -83,15 +82,6 @@ pub(super) struct Rules {
     pub(super) connections_max: usize,
     /// The table makes no retries. It reads this to give a call's last attempt a host that the call has not tried.
     pub(super) max_retries: u32,
-    /// The bug that a test has planted in the client, if any.
-    planted: Option<Bug>,
-}
-
-impl Rules {
-    /// Whether a test has planted this bug. Always `false` in production.
-    pub(super) fn has(&self, bug: Bug) -> bool {
-        bug.is(self.planted)
-    }
 }
 
 /// The longest delay between two attempts, before the random factor.
@@ -169,7 +159,6 @@ impl ConnectionConfig {
             // Even if no connection is allowed, a dial must still be begun, so that it fails.
             connections_max: self.pool.max_total.max(1),
             max_retries: self.max_retries,
-            planted: Bug::OF_CLIENTS.iter().copied().find(|bug| self.pool.has(*bug)),
         }
     }
 

@@ -23,11 +23,11 @@
 
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_types::Instant;
 
 use super::config::{AVOID_MAX, Rules};
 use super::report::AvoidReason;
-use crate::planted::Bug;
 
 /// One error may be the request's fault, so a host is avoided only after this many in a row.
 const ERRORS_MAX: u32 = 5;
@@ -209,7 +209,7 @@ impl Health {
                 }
             }
             CallOutcome::Inconclusive => {}
-            _ if rules.has(Bug::ClientLoadsOneHost) && outcome != CallOutcome::Abandoned => {
+            _ if planted!(ClientLoadsOneHost) && outcome != CallOutcome::Abandoned => {
                 self.avoid(now, AvoidReason::Errors, rules)
             }
             // The host has been judged for this fault already.
@@ -227,7 +227,7 @@ impl Health {
 
     /// Avoids the host, unless it is avoided already: dials go on during an avoidance, and must not prolong it.
     pub(super) fn handle_failed_dial(&mut self, now: Instant, rules: &Rules) {
-        if rules.has(Bug::ClientAvoidsRestartedHost) {
+        if planted!(ClientAvoidsRestartedHost) {
             self.failures = u32::BITS;
         }
         if self.avoided_for(now).is_none() {
@@ -241,7 +241,7 @@ impl Health {
     /// the table knew at this address.
     pub(super) fn handle_connected(&mut self, is_new_process: bool, rules: &Rules) {
         match &mut self.avoidance {
-            _ if rules.has(Bug::ClientAvoidsRestartedHost) => {}
+            _ if planted!(ClientAvoidsRestartedHost) => {}
             Some(Avoidance { reason: AvoidReason::Marked, .. }) => {}
             _ if is_new_process => *self = Self { generation: self.generation + 1, ..Self::default() },
             Some(avoidance @ Avoidance { reason: AvoidReason::Unreachable, .. }) => {

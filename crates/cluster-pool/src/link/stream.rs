@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use std::{fmt, io};
 
 use bytes::Bytes;
+use cluster_sites::planted;
 use cluster_transport::transport::{
     Acknowledgement, BiStream, CloseCode, RecvHalf, SendHalf, StreamPriority, stream_code,
 };
@@ -22,7 +23,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use super::Link;
 use super::client_streams::StreamPermit;
 use super::lifeline::LifelineState;
-use crate::planted::Bug;
 
 /// Any RAII guard, such as a permit or a lease, that is dropped with a link or a stream. Its type is erased, because it
 /// belongs to a layer above.
@@ -261,7 +261,7 @@ fn note_if_dead<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result
 impl Drop for WatchedSend {
     fn drop(&mut self) {
         // Only a planted bug finishes the half here. Otherwise the transport resets a half that is dropped unfinished.
-        if Bug::CancelLooksComplete.is(self.stream.link.0.bug) {
+        if planted!(CancelLooksComplete) {
             self.half.finish();
         }
     }

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_types::sync::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -34,7 +35,7 @@ pub(super) struct Admission {
     bytes_max: usize,
     /// By channel, and whether a request handler asks. `bytes` creates each on first use, and none is ever removed.
     budgets: Mutex<BTreeMap<(Channel, bool), Arc<Limiter>>>,
-    /// Only for the planted bug `Bug::RequestsSharePermits`.
+    /// Only for the planted bug `RequestsSharePermits`.
     shared_permits: Option<Arc<Semaphore>>,
 }
 
@@ -47,14 +48,13 @@ pub(super) struct CountPermit {
 }
 
 impl Admission {
-    /// `shares_permits` plants a bug, and is `false` in production.
-    pub(super) fn new(config: &PeerConfig, shares_permits: bool) -> Self {
+    pub(super) fn new(config: &PeerConfig) -> Self {
         Self {
             count: Limiter::new(config.requests_max),
             is_count_set: config.requests_max < COUNT_MAX,
             bytes_max: config.request_bytes_max,
             budgets: Mutex::default(),
-            shared_permits: shares_permits.then(|| Arc::new(Semaphore::new(64))),
+            shared_permits: planted!(RequestsSharePermits).then(|| Arc::new(Semaphore::new(64))),
         }
     }
 

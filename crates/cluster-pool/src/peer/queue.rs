@@ -283,7 +283,7 @@ impl SendQueue {
         });
     }
 
-    /// Besides `push`, only the planted bug `Bug::ReorderAfterReconnect` calls it.
+    /// Besides `push`, only the planted bug `ReorderAfterReconnect` calls it.
     pub(super) fn push_back(&mut self, queued: QueuedMessage) {
         let lane = self.count(&queued);
         if lane == KEYED_LANE {

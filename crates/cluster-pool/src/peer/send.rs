@@ -20,6 +20,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_sites::planted;
 use cluster_transport::transport::LinkClass;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -35,7 +36,6 @@ use crate::flow::read_budget::STALL_TIMEOUT;
 use crate::flow::stalls::{REPORT_AFTER, StallKind};
 use crate::handler::context::{self, Work};
 use crate::message::{Message, NotSent, Outcome, Priority, Ticket, compression};
-use crate::planted::Bug;
 use crate::sync::any_executor::anywhere;
 
 impl Peer {
@@ -174,7 +174,7 @@ impl Peer {
     /// node's messages is stalled too. Either stops without that wait if the flow already has a bypass that covers it.
     async fn bypass_needed(&self, flow: Flow) -> Bypass {
         let shared = self.shared();
-        if shared.pool.has(Bug::HandlersWaitToSend) {
+        if planted!(HandlersWaitToSend) {
             return std::future::pending().await;
         }
         let (bypass, timeout) = match context::current_work() {
@@ -228,7 +228,7 @@ impl Peer {
     /// Counts a rejection, and restores the message's uncompressed body.
     fn hand_back(&self, mut rejected: Rejected, plain: Bytes) -> Rejected {
         let shared = self.shared();
-        if !shared.pool.has(Bug::RejectedUncounted) {
+        if !planted!(RejectedUncounted) {
             shared.state.lock().metrics.rejected += 1;
         }
         (rejected.message.body, rejected.message.is_packed) = (plain, false);

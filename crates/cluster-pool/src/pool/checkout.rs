@@ -17,6 +17,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use cluster_sites::planted;
 use cluster_transport::transport::LinkClass;
 use cluster_types::NodeId;
 
@@ -61,7 +62,6 @@ impl ConnectionPool {
             SlotLookup::Full(full) => Err(full),
             other => Ok(other),
         });
-        let is_bug_planted = self.has(crate::planted::Bug::CallerCancelsDial);
         let dial = match lookup.inspect_err(|_| self.note_full())? {
             SlotLookup::Linked(lease) => {
                 lease.note_reused();
@@ -74,7 +74,7 @@ impl ConnectionPool {
                 let run =
                     dial::run(Arc::clone(&self.0), LinkClass::Data, target, Some((Arc::clone(&dial), reservation)));
                 // A dial runs in a task of the pool, so that it goes on for the others if this caller is cancelled.
-                if is_bug_planted {
+                if planted!(CallerCancelsDial) {
                     run.await;
                 } else {
                     self.0.spawn(run);
@@ -102,9 +102,8 @@ impl ConnectionPool {
             return Err(PoolError::Closing);
         }
         let shared = &self.0;
-        let ignores_life = shared.config.has(crate::planted::Bug::ClientTrustsFormerAddress);
         let lease_or_dial =
-            || shared.addresses.lease_or_dial(addr, &shared.data, &shared.limits, &shared.limit_counters, ignores_life);
+            || shared.addresses.lease_or_dial(addr, &shared.data, &shared.limits, &shared.limit_counters);
         let dial = match shared.evicting(lease_or_dial).inspect_err(|_| self.note_full())? {
             AddressLookup::Linked(lease) => {
                 lease.note_reused();

@@ -12,13 +12,13 @@
 
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_transport::transport::CloseCode;
 use tokio_util::sync::CancellationToken;
 
 use super::ConnectionPool;
 use super::shared::Shared;
 use crate::link::Link;
-use crate::planted::Bug;
 
 /// How long peers have to confirm that they have received everything, in addition to four round trips.
 const FLUSH_GRACE: Duration = Duration::from_millis(20);
@@ -132,7 +132,7 @@ impl Shared {
     async fn flush(&self) {
         self.streams_ended().await;
         let links = self.open.of_users();
-        for link in links.iter().filter(|_| !self.config.has(Bug::CutsFinishedStreams)) {
+        for link in links.iter().filter(|_| !planted!(CutsFinishedStreams)) {
             link.acknowledged().await;
         }
         let Some(rtt) = links.iter().map(Link::rtt).max() else { return };

@@ -71,10 +71,6 @@ pub struct PoolConfig {
     /// from a token, only control links are closed.
     /// Default: `1h`. Range: `0s` to `365d`.
     pub certificate_grace: Duration,
-    /// The bug to plant.
-    #[cfg(feature = "planted")]
-    #[doc(hidden)]
-    pub bug: Option<crate::planted::Bug>,
 }
 
 /// More than any process can have of anything. The comments of the fields and the texts in `check` repeat this number.
@@ -100,8 +96,6 @@ impl Default for PoolConfig {
             idle_timeout: Duration::from_secs(60),
             idle_check_interval: Duration::from_secs(30),
             certificate_grace: Duration::from_secs(3_600),
-            #[cfg(feature = "planted")]
-            bug: None,
         }
     }
 }
@@ -188,32 +182,6 @@ impl PoolConfig {
         self.idle_timeout = timeout;
         self.idle_check_interval = interval;
         self
-    }
-}
-
-impl PoolConfig {
-    /// Whether this bug is planted.
-    #[cfg(feature = "planted")]
-    pub(crate) fn has(&self, bug: crate::planted::Bug) -> bool {
-        bug.is(self.bug)
-    }
-
-    /// The planted bug, if any.
-    #[cfg(feature = "planted")]
-    pub(crate) const fn planted(&self) -> Option<crate::planted::Bug> {
-        self.bug
-    }
-
-    /// Without the feature, there is none.
-    #[cfg(not(feature = "planted"))]
-    pub(crate) const fn planted(&self) -> Option<crate::planted::Bug> {
-        None
-    }
-
-    /// Without the feature, there is none.
-    #[cfg(not(feature = "planted"))]
-    pub(crate) const fn has(&self, _bug: crate::planted::Bug) -> bool {
-        false
     }
 }
 

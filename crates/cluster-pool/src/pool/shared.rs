@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use cluster_identity::Revocations;
+use cluster_sites::planted;
 use cluster_sites::{reachable, sometimes};
 use cluster_transport::spawn::Spawner;
 use cluster_transport::transport::{CloseCode, LinkClass, Transport};
@@ -34,7 +35,6 @@ use crate::flow::finisher::Finisher;
 use crate::link::credit::{Credit, Requester};
 use crate::link::{Link, LinkId, LinkOptions};
 use crate::message::compression;
-use crate::planted::Bug;
 use crate::sites;
 use crate::sync::latest::Latest;
 use crate::sync::rate_limited_log::RateLimitedLog;
@@ -124,7 +124,7 @@ impl Shared {
     /// Adds the cut streams of a link that has ended to the pool's, and its reuses: how often a caller got it without a
     /// dial. A second call would count the cut streams again. `Counters::note_end` alone may be repeated.
     pub(super) fn note_end(&self, link: &Link) {
-        if !self.config.has(Bug::CutsFinishedStreams) {
+        if !planted!(CutsFinishedStreams) {
             self.cut_streams.fetch_add(link.cut_streams() as u64, Ordering::Relaxed);
         }
         self.counters.note_end(link);
@@ -207,8 +207,6 @@ impl Shared {
             winding_down: self.shutdown.token_for_link(outbound),
             credit,
             finisher: self.finisher.clone(),
-            bug: self.config.planted(),
-            writes_stop_handlers: self.config.has(Bug::WritesStopHandlers),
         }
     }
 
@@ -217,7 +215,7 @@ impl Shared {
         // The planted bug gives data links the settings of bulk links, whose streams share one flow-control window
         // unless the transport has its own credit. It has none if the link is dialled as a control link.
         match class {
-            LinkClass::Data if self.config.has(Bug::StreamsShareCredit) => {
+            LinkClass::Data if planted!(StreamsShareCredit) => {
                 if is_outbound {
                     LinkClass::Control
                 } else {

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use cluster_sites::planted;
 use cluster_transport::transport::{CloseCode, RecvHalf};
 use cluster_types::NodeId;
 use cluster_types::envelope::EnvelopeError;
@@ -93,8 +94,11 @@ impl Lane<'_> {
         let Receiver { link, reporter, .. } = self.receiver;
         let mut reading = pin!(self.read_and_handle(&mut **recv));
         let reading = std::future::poll_fn(|cx| {
-            // A planted bug for the simulator. In production, this always polls `reading`.
-            if link.writes_stop_handlers() && reporter.is_writing() { Poll::Pending } else { reading.as_mut().poll(cx) }
+            if planted!(WritesStopHandlers) && reporter.is_writing() {
+                Poll::Pending
+            } else {
+                reading.as_mut().poll(cx)
+            }
         });
         tokio::select! {
             biased;

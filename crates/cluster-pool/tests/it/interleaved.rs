@@ -126,10 +126,9 @@ struct Node {
 
 impl Stage {
     /// The settings of a pool that gives up dials before the schedule gets long.
-    fn config(bug: Option<cluster_pool::planted::Bug>) -> PoolConfig {
+    fn config() -> PoolConfig {
         let mut config = PoolConfig::default();
         config.dial_timeout = Duration::from_millis(500);
-        config.bug = bug;
         config
     }
 

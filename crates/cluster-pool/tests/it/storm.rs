@@ -13,11 +13,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_pool::link::LinkStream;
-use cluster_pool::planted::Bug;
 use cluster_pool::{
     Channel, Context, Link, LinkClass, Outcome, Peer, PeerConfig, PoolConfig, Priority, Received, Router,
     StreamHandler, message_fn, request_fn,
 };
+use cluster_sites::internal::Bug;
 use cluster_testkit::net::Guard;
 use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
 use cluster_types::Seed;
@@ -109,7 +109,7 @@ struct Storm {
 }
 
 impl Storm {
-    fn new(seed: u64, bug: Option<Bug>) -> Self {
+    fn new(seed: u64) -> Self {
         let models = [
             LinkModel::lan(),
             LinkModel::wan(),
@@ -118,8 +118,7 @@ impl Storm {
             LinkModel::wifi(),
         ];
         let model = models[seed as usize % models.len()].clone();
-        let mut config = PoolConfig::new().with_max_total(2);
-        config.bug = bug;
+        let config = PoolConfig::new().with_max_total(2);
         let mut storm = Self {
             cluster: TestCluster::new(Wire::simulated(seed, model)),
             config,
@@ -275,10 +274,10 @@ fn index_of(link: &Link) -> usize {
 }
 
 /// The findings of a storm, and how many messages and large transfers were delivered.
-fn storm(seed: u64, bug: Option<Bug>) -> (BTreeSet<String>, usize, usize) {
+fn storm(seed: u64) -> (BTreeSet<String>, usize, usize) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
-        let mut storm = Storm::new(seed, bug);
+        let mut storm = Storm::new(seed);
         let peers = storm.rage().await;
         storm.calm(peers).await;
         let delivered =
@@ -296,7 +295,7 @@ fn whatever_happens_to_links_everything_ends_once_and_nothing_is_left() {
     let seeds = seeds.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     let (mut storms, mut messages, mut transfers, mut found) = (0, 0, 0, Vec::new());
     for seed in seeds.expect("STORMS is a range, such as 0..2000") {
-        let (findings, delivered, large) = storm(seed, None);
+        let (findings, delivered, large) = storm(seed);
         found.extend(findings.iter().map(|finding| format!("seed {seed}: {finding}")));
         (storms, messages, transfers) = (storms + 1, messages + delivered, transfers + large);
     }
@@ -317,7 +316,8 @@ fn every_mistake_with_links_is_found_by_the_check_it_is_for() {
         (Bug::KeepLoser, "a connection is open that the pool does not know"),
     ];
     for (bug, check) in first_of(1, mistakes) {
-        let found = (0..5).any(|seed| storm(seed, Some(bug)).0.iter().any(|finding| finding.starts_with(check)));
+        let _planted = bug.plant();
+        let found = (0..5).any(|seed| storm(seed).0.iter().any(|finding| finding.starts_with(check)));
         assert!(found, "{bug:?} is not found within five storms");
     }
 }

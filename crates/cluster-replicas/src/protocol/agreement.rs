@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use cluster_manager::{Life, NodeId};
+use cluster_sites::planted;
 use serde::{Deserialize, Serialize};
 
 use super::id::DiskId;
 use super::layout::Layout;
-use super::planted::Bug;
 use super::ring::Slot;
 
 /// A process never uses a round twice, and the life tells it from its predecessors, whose rounds it has forgotten.
@@ -102,7 +102,7 @@ impl Round {
 
     fn needed(&self) -> usize {
         let count = self.acceptors().len();
-        if self.proposal.base.is_some() || Bug::CreatesByMajority.is_planted() { count / 2 + 1 } else { count }
+        if self.proposal.base.is_some() || planted!(CreatesByMajority) { count / 2 + 1 } else { count }
     }
 
     /// The requests of the present stage.
@@ -136,7 +136,7 @@ impl Round {
         let Stage::Promises { highest } = std::mem::replace(&mut self.stage, Stage::Votes) else {
             return Step::Decided(self.proposal.value.clone());
         };
-        if let Some(Vote { layout, .. }) = highest.filter(|_| !Bug::IgnoresHighestVote.is_planted()) {
+        if let Some(Vote { layout, .. }) = highest.filter(|_| !planted!(IgnoresHighestVote)) {
             if self.proposal.base.is_none() && layout != self.proposal.value {
                 return Step::TakeOver(layout);
             }

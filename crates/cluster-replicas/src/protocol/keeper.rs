@@ -3,12 +3,13 @@
 //! It acts only on what is in its layout file. A method that would change the file returns the new [`Record`]. The driver
 //! writes one at a time, and calls [`Keeper::handle_saved`] before it sends the answer that goes with it.
 
+use cluster_sites::planted;
+
 use super::agreement::{Answer, Motion, Proposal, Vote};
 use super::fence::{Fence, Refusal};
 use super::id::DiskId;
 use super::layout::{Layout, Phase};
 use super::notice::{Notice, Notices};
-use super::planted::Bug;
 use super::progress::due_successor;
 use super::record::Record;
 
@@ -39,7 +40,7 @@ pub(crate) struct Keeper {
 
 impl Keeper {
     pub(crate) fn new(mut saved: Record) -> Self {
-        if Bug::ForgetsVote.is_planted() {
+        if planted!(ForgetsVote) {
             (saved.promised, saved.vote) = (None, None);
         }
         Self { copied: saved.copied, deleted: saved.deleted, deletion: None, is_lost: false, saved }
@@ -66,20 +67,20 @@ impl Keeper {
 
     /// Whether a handler may begin. A deletion that begins later cannot concern a key that is owned under this version.
     pub(crate) fn check_before(&self, fence: Fence) -> Result<(), Refusal> {
-        if !Bug::SkipsCheckBefore.is_planted() {
+        if !planted!(SkipsCheckBefore) {
             self.check(fence)?;
         }
         let is_deleting = self.deletion.as_ref().is_some_and(|keys| keys.contains_hash(fence.hash));
-        if is_deleting && !Bug::ServesKeysBeingDeleted.is_planted() { Err(Refusal::Deleting) } else { Ok(()) }
+        if is_deleting && !planted!(ServesKeysBeingDeleted) { Err(Refusal::Deleting) } else { Ok(()) }
     }
 
     /// Whether the reply of a handler that has returned counts. If so, every later scan sees what the handler wrote.
     pub(crate) fn check_after(&self, fence: Fence) -> Result<(), Refusal> {
-        if Bug::SkipsCheckAfter.is_planted() { Ok(()) } else { self.check(fence) }
+        if planted!(SkipsCheckAfter) { Ok(()) } else { self.check(fence) }
     }
 
     fn check(&self, fence: Fence) -> Result<(), Refusal> {
-        if self.is_lost || (fence.disk != self.saved.disk && !Bug::IgnoresDisk.is_planted()) {
+        if self.is_lost || (fence.disk != self.saved.disk && !planted!(IgnoresDisk)) {
             return Err(Refusal::OtherDisk);
         }
         match self.layout() {
@@ -124,7 +125,7 @@ impl Keeper {
 
     /// What this acceptor should propose: a vote whose outcome it has not learnt, or else a phase that is due.
     pub(crate) fn due_proposal(&self, notices: &Notices) -> Option<Proposal> {
-        let vote = self.saved.vote.as_ref().filter(|_| !Bug::NeverResumesVote.is_planted());
+        let vote = self.saved.vote.as_ref().filter(|_| !planted!(NeverResumesVote));
         let value = vote.map(|vote| vote.layout.clone()).or_else(|| {
             let layout = self.layout()?;
             let is_acceptor = layout.acceptors().iter().any(|acceptor| acceptor.disk == self.saved.disk);
@@ -147,9 +148,9 @@ impl Keeper {
     /// Data that was there before the first layout, or before the disk joined a ring, may be the last copy.
     fn due_deletion(&self) -> Option<&Layout> {
         let layout = self.layout()?;
-        let is_due = (layout.phase() == Phase::Stable || Bug::DeletesDuringChange.is_planted())
-            && (layout.version() > 1 || Bug::FirstLayoutDeletes.is_planted())
-            && (self.saved.was_in_ring || Bug::StrangerDeletes.is_planted())
+        let is_due = (layout.phase() == Phase::Stable || planted!(DeletesDuringChange))
+            && (layout.version() > 1 || planted!(FirstLayoutDeletes))
+            && (self.saved.was_in_ring || planted!(StrangerDeletes))
             && self.deleted < layout.version();
         is_due.then_some(layout)
     }
@@ -178,7 +179,7 @@ fn vote(record: &mut Record, Motion { base, ballot, value, .. }: Motion) -> Answ
         }
     }
     if let Some(promised) = record.promised.as_ref().filter(|promised| ballot < **promised)
-        && !Bug::BreaksPromise.is_planted()
+        && !planted!(BreaksPromise)
     {
         return Answer::Outbid(promised.round);
     }
@@ -186,7 +187,7 @@ fn vote(record: &mut Record, Motion { base, ballot, value, .. }: Motion) -> Answ
     match value {
         None => Answer::Promised(record.vote.clone()),
         Some(layout) if !record.may_vote_for(&layout) => Answer::Stranger,
-        Some(_) if record.vote.is_some() && Bug::VotesOnlyOnce.is_planted() => Answer::Stranger,
+        Some(_) if record.vote.is_some() && planted!(VotesOnlyOnce) => Answer::Stranger,
         Some(layout) => {
             record.vote = Some(Vote { ballot, layout });
             Answer::Voted

@@ -3,10 +3,10 @@
 use std::fmt;
 
 use cluster_manager::Placement;
+use cluster_sites::planted;
 use serde::{Deserialize, Serialize};
 
 use super::id::{DiskId, LayoutId};
-use super::planted::Bug;
 use super::ring::{Ring, Slot};
 
 /// Leaves room for every successor.
@@ -135,16 +135,16 @@ impl Layout {
 
     /// Whether someone who has `known` adopts this one.
     pub(crate) fn supersedes(&self, known: Option<&Self>) -> bool {
-        let is_same = |known: &Self| known.id == self.id || Bug::AdoptsAnotherId.is_planted();
+        let is_same = |known: &Self| known.id == self.id || planted!(AdoptsAnotherId);
         known.is_none_or(|known| is_same(known) && known.version < self.version)
     }
 
     pub(crate) fn route(&self, hash: u64, access: Access) -> Route<'_> {
         let (old, new) = (&self.ring, self.last_ring());
         let (first, second) = match (self.phase, access) {
-            (Phase::Copying, Access::Read) if Bug::ReadsNewRingWhileCopying.is_planted() => (new, None),
-            (Phase::Copying, _) if Bug::WritesOneRingWhileCopying.is_planted() => (old, None),
-            (Phase::Switching, _) if Bug::WritesOneRingWhileSwitching.is_planted() => (new, None),
+            (Phase::Copying, Access::Read) if planted!(ReadsNewRingWhileCopying) => (new, None),
+            (Phase::Copying, _) if planted!(WritesOneRingWhileCopying) => (old, None),
+            (Phase::Switching, _) if planted!(WritesOneRingWhileSwitching) => (new, None),
             (_, Access::Read) => (self.read_ring(), None),
             (_, Access::Write) => (old, self.next_ring()),
         };
@@ -166,7 +166,7 @@ impl Layout {
             return Vec::new();
         }
         let gaining = self.last_ring().owners(hash, self.replicas).filter(|owner| !old.contains(&owner.disk));
-        gaining.take(if Bug::CopiesToOneDisk.is_planted() { 1 } else { usize::MAX }).collect()
+        gaining.take(if planted!(CopiesToOneDisk) { 1 } else { usize::MAX }).collect()
     }
 
     /// The disks that decide the successor. Every cover includes a majority of them.
@@ -217,7 +217,7 @@ impl Layout {
             return Err("a layout has a second ring during a change, and only then".to_owned());
         }
         let [before, after] = [&self.ring, self.last_ring()].map(|ring| ring.owner_count(self.replicas));
-        if after < before && !Bug::LetsOwnersFall.is_planted() {
+        if after < before && !planted!(LetsOwnersFall) {
             return Err(format!("a key's owners would fall from {before} to {after}: keep at least {before} stores"));
         }
         for old in self.ring.stores() {

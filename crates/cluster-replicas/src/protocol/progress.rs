@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_manager::NodeId;
+use cluster_sites::planted;
 use serde::{Deserialize, Serialize};
 
 use super::id::{DiskId, LayoutId};
 use super::layout::{Layout, Phase};
 use super::notice::{Notice, Notices};
-use super::planted::Bug;
 use super::ring::{Ring, Slot};
 
 /// The layout and its stores, as one member sees them.
@@ -59,7 +59,7 @@ enum Duty {
 impl Duty {
     fn is_done(self, layout: &Layout, notices: &Notices, store: &Slot) -> bool {
         notices.of(layout, store).is_some_and(|notice| match self {
-            Self::Copy if Bug::CountsEarlierCopy.is_planted() => notice.copied > 0,
+            Self::Copy if planted!(CountsEarlierCopy) => notice.copied > 0,
             Self::Copy => notice.copied == layout.version(),
             Self::Enforce => notice.version >= layout.version(),
         })
@@ -70,10 +70,10 @@ fn open_duties<'a>(layout: &'a Layout, notices: &Notices) -> Vec<(&'a Ring, Duty
     let (old, new) = (layout.ring(), layout.last_ring());
     let mut duties = match layout.phase() {
         Phase::Stable => vec![],
-        Phase::Copying if Bug::SwitchesToSilentRing.is_planted() => vec![(old, Duty::Copy)],
+        Phase::Copying if planted!(SwitchesToSilentRing) => vec![(old, Duty::Copy)],
         // Switching cannot be abandoned, and the new ring decides its successor.
         Phase::Copying => vec![(old, Duty::Copy), (new, Duty::Enforce)],
-        Phase::Switching if Bug::EndsSwitchingAtOnce.is_planted() => vec![],
+        Phase::Switching if planted!(EndsSwitchingAtOnce) => vec![],
         Phase::Switching => vec![(old, Duty::Enforce)],
     };
     duties.retain(|(ring, duty)| !ring.is_cover(layout.replicas(), |store| duty.is_done(layout, notices, store)));

@@ -1,12 +1,12 @@
 //! The content of a store's layout file.
 
 use cluster_manager::NodeId;
+use cluster_sites::planted;
 use serde::{Deserialize, Serialize};
 
 use super::agreement::{Ballot, Vote};
 use super::id::DiskId;
 use super::layout::Layout;
-use super::planted::Bug;
 
 /// A release that adds a field raises this, because an earlier one could not honour the field.
 const FORMAT: u32 = 1;
@@ -82,7 +82,7 @@ impl Record {
     /// As [`decode`](Self::decode), for the node that is to use the record.
     pub(crate) fn decode_for(node: &NodeId, bytes: &[u8]) -> Result<Self, String> {
         let record = Self::decode(bytes)?;
-        if record.node != *node && !Bug::TakesAnyName.is_planted() {
+        if record.node != *node && !planted!(TakesAnyName) {
             let owner = record.node;
             return Err(format!("it belongs to {owner}. Start this node as {owner}, or give {node} its own directory"));
         }

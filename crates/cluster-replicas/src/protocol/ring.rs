@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_manager::{NodeId, Placement, PlacementId};
+use cluster_sites::planted;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::id::DiskId;
-use super::planted::Bug;
 
 /// Every request draws as many numbers as the sum of the weights.
 const WEIGHT_MAX: u32 = 1_000;
@@ -78,7 +78,7 @@ impl Ring {
     /// Whether these stores include a quorum of every possible key's owners. The worst key ranks all others first.
     pub(crate) fn is_cover(&self, replicas: u8, includes: impl Fn(&Slot) -> bool) -> bool {
         let included: Vec<bool> = self.stores.iter().map(includes).collect();
-        if Bug::TakesMajorityForCover.is_planted() {
+        if planted!(TakesMajorityForCover) {
             return 2 * included.iter().filter(|is_in| **is_in).count() > included.len();
         }
         let worst = self.placement.owners_by_draw(|position| u64::from(!included[position]), replicas.into());

@@ -9,11 +9,11 @@ mod world;
 use std::collections::BTreeMap;
 
 use cluster_manager::NodeId;
+use cluster_sites::internal::Bug;
 use outside_tools::sized;
 
 use super::id::{DiskId, LayoutId};
 use super::layout::Layout;
-use super::planted::{Bug, PLANTED};
 use super::ring::{Ring, Slot};
 use world::World;
 
@@ -36,10 +36,8 @@ fn first(numbers: &[usize]) -> Layout {
 }
 
 fn with_bug<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
-    PLANTED.set(Some(bug));
-    let outcome = run();
-    PLANTED.set(None);
-    outcome
+    let _planted = bug.plant();
+    run()
 }
 
 /// `LAYOUT_SEEDS=5000..7000` runs others.

@@ -11,10 +11,10 @@ use std::time::Duration;
 use cluster_manager::HandlerError;
 use cluster_manager::pool::limiter::{Limiter, Permit};
 use cluster_manager::types::sync::Mutex;
+use cluster_sites::planted;
 use tokio::time::Instant;
 
 use crate::group::Group;
-use crate::planted::Bug;
 
 /// The limiter's capacity is fixed, so each handler takes this divided by the limit.
 const CAPACITY: usize = 1 << 28;
@@ -114,7 +114,7 @@ impl Admission {
     ) -> Result<Permit, HandlerError> {
         self.group.host.update_stats(|stats| stats.requests_waiting += 1);
         let _waiting = Waiting(&self.group);
-        let never_sheds = self.group.has(Bug::NeverSheds);
+        let never_sheds = planted!(NeverSheds);
         let latest = if never_sheds { budget.deadline + budget.total() } else { queue.latest_start(budget) };
         queue.limiter.acquire(latest, weigh, |_| false).await.map_err(|_denied| self.refuse(shard))
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use cluster_manager::pool::limiter::Permit;
 use cluster_manager::types::sync::Mutex;
 use cluster_manager::{Context, HandlerError, TypedRequest};
+use cluster_sites::planted;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
@@ -19,7 +20,6 @@ use tokio_util::task::task_tracker::{TaskTracker, TaskTrackerToken};
 
 use super::admission::{Admission, Admitted, Budget, Queue};
 use crate::cycles::{HANDLER, Handler, Waits};
-use crate::planted::Bug;
 use crate::service::{Service, Shard};
 use crate::wire::{RequestId, Suspect};
 
@@ -44,8 +44,6 @@ pub(super) struct Instance<S: Service> {
     culprit: Mutex<Option<Culprit>>,
     /// Wakes the keeper for either of the two.
     trouble: Notify,
-    /// A planted bug.
-    ignores_term: bool,
 }
 
 /// A suspect that has broken the shard.
@@ -89,7 +87,7 @@ impl<S: Service> Drop for Running<'_, S> {
 }
 
 impl<S: Service> Instance<S> {
-    pub(super) fn new(service: Arc<S>, shard: Shard, state: S::State, ignores_term: bool) -> Self {
+    pub(super) fn new(service: Arc<S>, shard: Shard, state: S::State) -> Self {
         Self {
             context: Arc::new((service, shard)),
             turn: Queue::new(1),
@@ -102,12 +100,11 @@ impl<S: Service> Instance<S> {
             failure: Mutex::new(None),
             culprit: Mutex::new(None),
             trouble: Notify::new(),
-            ignores_term,
         }
     }
 
     fn is_owned(&self) -> bool {
-        self.context.1.term.is_valid() || self.ignores_term
+        self.context.1.term.is_valid() || planted!(ServesAfterTerm)
     }
 
     pub(super) fn waits(&self) -> &Waits {
@@ -258,7 +255,7 @@ impl<S: Service> Instance<S> {
         let shard = self.context.1.index;
         let cycle = async {
             match id {
-                Some(id) if !group.has(Bug::IgnoresCycles) => Box::pin(self.waits.cycle(group, id)).await,
+                Some(id) if !planted!(IgnoresCycles) => Box::pin(self.waits.cycle(group, id)).await,
                 _ => std::future::pending().await,
             }
         };

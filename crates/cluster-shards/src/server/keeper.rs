@@ -8,6 +8,7 @@ use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::shards::ShardHost;
 use cluster_manager::types::Seed;
 use cluster_manager::{HandlerError, LeadError, NodeId, StopReason, Term};
+use cluster_sites::planted;
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -18,7 +19,6 @@ use super::lifecycle::{End, FAILURES_TO_PASS_MAX, Facts, Source, Step};
 use super::loads::{LoadPermit, Need};
 use super::probation::FailedLoad;
 use super::slots::{Passed, Phase, Reservation, Slot, SlotState, Slots};
-use crate::planted::Bug;
 use crate::service::{Service, Shard};
 use crate::tasks::Runner;
 use crate::wire::STATE_LEN_MAX;
@@ -49,7 +49,7 @@ struct Holding<'a, S: Service>(&'a Keeper<'a, S>);
 impl<S: Service> Drop for Holding<'_, S> {
     fn drop(&mut self) {
         let group = &self.0.slots.group;
-        if !group.has(Bug::ServesAfterTerm) {
+        if !planted!(ServesAfterTerm) {
             self.0.close();
         }
         self.0.slot.update(|state| {
@@ -75,7 +75,7 @@ impl<S: Service> Keeper<'_, S> {
 
     fn is_needed(&self, state: &SlotState<S>) -> bool {
         let is_arriving = state.is_receiving || state.passed.is_some();
-        state.is_wanted || state.is_held() || (is_arriving && !self.slots.group.has(Bug::ForgetsArrivals))
+        state.is_wanted || state.is_held() || (is_arriving && !planted!(ForgetsArrivals))
     }
 
     async fn expire_passed(&self) {
@@ -233,7 +233,7 @@ impl<S: Service> Keeper<'_, S> {
         state.phase = Phase::Loading;
         state.refused_since = None;
         let Some(passed) = state.passed.take() else { return (None, None, None) };
-        let is_current = term.directly_follows(passed.token) || self.slots.group.has(Bug::UsesStaleState);
+        let is_current = term.directly_follows(passed.token) || planted!(UsesStaleState);
         (if is_current { passed.saved } else { None }, passed.from, passed.reservation)
     }
 
@@ -268,7 +268,7 @@ impl<S: Service> Keeper<'_, S> {
                 permit = self.permit(is_retry, saved.is_some()) => (None, permit),
             },
         };
-        let permit = (!group.has(Bug::LoadsAllAtOnce)).then_some(permit);
+        let permit = (!planted!(LoadsAllAtOnce)).then_some(permit);
         let passed = saved.as_ref().map(|saved| saved.bytes.clone());
         tracing::debug!(
             group = group.name,
@@ -305,7 +305,7 @@ impl<S: Service> Keeper<'_, S> {
             if is_retry {
                 self.slots.recovered.notify_waiters();
             }
-            if group.has(Bug::UsesStaleState) {
+            if planted!(UsesStaleState) {
                 self.keep(saved.take(), shard.token());
             } else if let Some(saved) = saved.take() {
                 saved.release();
@@ -342,8 +342,7 @@ impl<S: Service> Keeper<'_, S> {
     }
 
     fn open(&self, shard: &Shard, state: S::State) -> Arc<Instance<S>> {
-        let ignores_term = self.slots.group.has(Bug::ServesAfterTerm);
-        let instance = Arc::new(Instance::new(Arc::clone(self.service), shard.clone(), state, ignores_term));
+        let instance = Arc::new(Instance::new(Arc::clone(self.service), shard.clone(), state));
         self.slot.update(|state| {
             state.phase = Phase::Serving(Arc::clone(&instance));
             state.problem = None;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use cluster_sites::internal::inheriting_bug;
 use cluster_types::sync::Mutex;
 
 use super::environment::Environment;
@@ -184,7 +185,8 @@ impl Simulation {
             }
         };
         std::thread::scope(|scope| {
-            let workers: Vec<_> = (0..environment.jobs.min(wanted.len())).map(|_| scope.spawn(work)).collect();
+            let workers: Vec<_> =
+                (0..environment.jobs.min(wanted.len())).map(|_| scope.spawn(inheriting_bug(work))).collect();
             workers
                 .into_iter()
                 .for_each(|worker| worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
@@ -213,7 +215,7 @@ impl Simulation {
     pub(super) fn run_watched(&self, plan: &Plan, trace: Trace) -> Ran {
         let (this, mine, watched) = (self.clone(), plan.clone(), trace.clone());
         let run = move || this.run_schedule(mine.seed, &mine.schedule, mine.with_nemesis, trace);
-        let running = std::thread::spawn(run);
+        let running = std::thread::spawn(inheriting_bug(run));
         let mut before = None;
         let mut still = Duration::ZERO;
         while !running.is_finished() {

@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use campaign_support::world::{Failure, S};
+use cluster_durable::Durable;
 use cluster_durable::store::Tables;
-use cluster_durable::{Bug, Durable};
 use cluster_manager::types::Seed;
+use cluster_sites::internal::Bug;
 use cluster_testkit::{Nemesis, SimStore, Simulation, StoreCosts};
 
 use process::{Keys, member};
@@ -33,7 +34,6 @@ struct Setup {
     places: u32,
     /// Beside the first node, which only votes and calls.
     servers: usize,
-    bug: Option<Bug>,
 }
 
 /// One trial's view of the world.
@@ -47,14 +47,13 @@ struct Trial {
 struct HasEnded(AtomicBool);
 
 impl Setup {
-    fn draw(seed: u64, bug: Option<Bug>) -> Self {
+    fn draw(seed: u64) -> Self {
         let mut draws = Seed::new(seed).stream();
         Self {
             latency: MS.mul_f64(500_f64.powf(draws.fraction())),
             ways: [(); 2].map(|()| draws.below(4) as u32),
             places: [16, 256, 4_096][draws.below(3) as usize],
             servers: 1 + draws.below(2) as usize,
-            bug,
         }
     }
 
@@ -81,9 +80,9 @@ async fn run(nemesis: Nemesis, setup: Setup) -> Result<(), Failure> {
     Ok(())
 }
 
-fn simulation(bug: Option<Bug>) -> Simulation {
-    Simulation::drawn(move |seed| {
-        let setup = Setup::draw(seed, bug);
+fn simulation() -> Simulation {
+    Simulation::drawn(|seed| {
+        let setup = Setup::draw(seed);
         let StoreCosts { there, back, .. } = setup.costs();
         Simulation::new(1 + setup.servers)
             .at_least(1 + setup.servers)
@@ -98,19 +97,19 @@ fn simulation(bug: Option<Bug>) -> Simulation {
 
 #[test]
 fn light_keys_stay_within_their_bounds_and_goodput_returns() {
-    simulation(None).seeds(0..4).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation().seeds(0..4).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// A look-up beside an unreadable row, a message behind one that seemed so, an evicted state, commits that grew, and a long
 /// search for an unreadable message.
 #[test]
 fn seeds_that_have_broken_a_bound_keep_it() {
-    simulation(None).seeds([1192, 1303, 1528, 1535, 3111]).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation().seeds([1192, 1303, 1528, 1535, 3111]).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
 fn a_seed_with_backlogs_gives_the_same_run_twice() {
-    simulation(None).seeds([8]).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation().seeds([8]).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
@@ -124,8 +123,8 @@ fn each_planted_mistake_in_the_scheduling_of_durable_state_is_found() {
         (Bug::RepeatsFailedReads, isolation::LIGHT_REQUEST, 1),
         (Bug::BacklogTakesAllPlaces, isolation::LIGHT_MESSAGE, 6),
     ] {
-        let mut failures =
-            (first..30).chain(0..first).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
+        let _planted = bug.plant();
+        let mut failures = (first..30).chain(0..first).filter_map(|seed| simulation().seeds([seed]).try_run().err());
         let found = failures.find(|failure| failure.to_string().contains(words));
         eprintln!("{bug:?} is found by seed {}", found.unwrap_or_else(|| panic!("{bug:?} was not found")).seed);
     }

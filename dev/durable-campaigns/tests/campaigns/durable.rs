@@ -13,9 +13,10 @@ use std::time::Duration;
 use campaign_support::history::NOT_LINEARIZABLE;
 use campaign_support::nemesis;
 use campaign_support::world::{Failure, NODES, S, World};
+use cluster_durable::Durable;
 use cluster_durable::store::{Arbiter, Tables};
-use cluster_durable::{Bug, Durable};
 use cluster_manager::Fate;
+use cluster_sites::internal::Bug;
 use cluster_testkit::{Nemesis, SimStore, Simulation, StaleServer, StoreCosts, StoreFault};
 
 use process::{Accounts, KEYS, LONG, REST, Way, member};
@@ -101,16 +102,16 @@ fn store() -> SimStore<Tables> {
     store
 }
 
-fn simulation(arbiter: Arbiter, bug: Option<Bug>) -> Simulation {
-    simulation_of(arbiter, Way::Direct, bug)
+fn simulation(arbiter: Arbiter) -> Simulation {
+    simulation_of(arbiter, Way::Direct)
 }
 
-fn simulation_of(arbiter: Arbiter, way: Way, bug: Option<Bug>) -> Simulation {
+fn simulation_of(arbiter: Arbiter, way: Way) -> Simulation {
     Simulation::new(NODES)
         .at_least(NODES)
         .sharing(World::new)
         .sharing(store)
-        .system(move |node| member(node, (arbiter, way), bug))
+        .system(move |node| member(node, (arbiter, way)))
         .nemesis(10 * S..END, move |nemesis| async move {
             let faults = async {
                 match arbiter {
@@ -143,7 +144,7 @@ fn durable_state_is_linearizable_and_conserves_money() {
     // In 2,701,022,272, a key begins a long backlog only after the pause that follows a crash.
     // In the last, fences without an answer come between the owners of a shard that has marked messages.
     let seeds = (0..6).chain([2_701_022_272, 70_015]);
-    simulation(Arbiter::Voters, None).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation(Arbiter::Voters).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
@@ -151,39 +152,42 @@ fn replicas_without_voters_are_linearizable_conserve_money_and_settle() {
     // In 2,701,021,210, a commit with messages lands over ten seconds after their date.
     // In the last two, the last that a node reads of a failed member is not a packet of membership.
     let seeds = (0..6).chain([2_701_021_210, 3_004, 8_178]);
-    simulation(Arbiter::Store, None).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation(Arbiter::Store).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
 fn money_is_conserved_across_groups() {
-    let simulation = simulation_of(Arbiter::Store, Way::ThroughTransit, None);
+    let simulation = simulation_of(Arbiter::Store, Way::ThroughTransit);
     // In the last, a stand-in is nearer to the store than the member to which it hands a shard over.
     simulation.seeds([0, 1, 2, 8_147]).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
 fn a_planted_run_of_a_cancelled_timer_is_found() {
-    let simulation = simulation_of(Arbiter::Store, Way::ThroughTransit, Some(Bug::RunsWithdrawnMessages));
+    let _planted = Bug::RunsWithdrawnMessages.plant();
+    let simulation = simulation_of(Arbiter::Store, Way::ThroughTransit);
     assert!(simulation.seeds([0]).try_run().is_err_and(|failure| failure.to_string().contains(NOT_CONSERVED)));
 }
 
 #[test]
 fn a_planted_hold_on_unserved_shards_is_found() {
-    let run = |seed| simulation(Arbiter::Store, Some(Bug::KeepsUnservedShards)).seeds([seed]).try_run().err();
+    let _planted = Bug::KeepsUnservedShards.plant();
+    let run = |seed| simulation(Arbiter::Store).seeds([seed]).try_run().err();
     assert!((0..20).filter_map(run).any(|failure| failure.to_string().contains(lateness::KEPT)));
 }
 
 #[test]
 fn a_seed_of_durable_state_gives_the_same_run_twice() {
-    simulation(Arbiter::Voters, None).seeds(6..8).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
-    simulation(Arbiter::Store, None).seeds([6]).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation(Arbiter::Voters).seeds(6..8).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation(Arbiter::Store).seeds([6]).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// Each search begins with the seed that is likeliest to show its mistake.
 #[expect(clippy::print_stderr, reason = "it tells where the search should begin")]
 fn assert_found(bugs: &[(Bug, u64)]) {
     for &(bug, first) in bugs {
-        let run = |seed| simulation(Arbiter::Voters, Some(bug)).seeds([seed]).try_run().err();
+        let _planted = bug.plant();
+        let run = |seed| simulation(Arbiter::Voters).seeds([seed]).try_run().err();
         let mut failures = (first..20).chain(0..first).filter_map(run);
         let found =
             failures.find(|it| [NOT_LINEARIZABLE, NOT_CONSERVED].iter().any(|words| it.to_string().contains(words)));
@@ -213,7 +217,8 @@ fn a_planted_overtaking_of_a_failing_message_and_blame_for_the_stores_trouble_ar
     for (bug, symptom) in
         [(Bug::OvertakesFailed, sequences::OVERTAKEN), (Bug::CountsUnreadableState, sequences::USED_ATTEMPT)]
     {
-        let run = |seed| simulation_of(Arbiter::Store, Way::ThroughTransit, Some(bug)).seeds([seed]).try_run().err();
+        let _planted = bug.plant();
+        let run = |seed| simulation_of(Arbiter::Store, Way::ThroughTransit).seeds([seed]).try_run().err();
         assert!((0..20).filter_map(run).any(|failure| failure.to_string().contains(symptom)), "{bug:?} was not found");
     }
 }

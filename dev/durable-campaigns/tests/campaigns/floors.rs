@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use campaign_support::world::{Failure, S};
 use cluster_durable::store::Tables;
-use cluster_durable::{Bug, Durable, Settings};
+use cluster_durable::{Durable, Settings};
 use cluster_manager::Roster;
+use cluster_sites::internal::Bug;
 use cluster_testkit::world::name_of;
 use cluster_testkit::{Nemesis, SimNode, SimStore, Simulation, StoreFault};
 use futures_util::future::join_all;
@@ -28,16 +29,14 @@ const READS_GROW: &str = "reads grow behind a long transaction";
 
 struct HasEnded(AtomicBool);
 
-async fn member(node: SimNode, bug: Option<Bug>) -> Result<(), Failure> {
+async fn member(node: SimNode) -> Result<(), Failure> {
     let roster = (node.index() == 0).then(|| Roster::new([name_of(0)])).transpose()?;
     let cluster = node.start(node.builder().state("state.json").configure(|config| config.roster = roster)).await?;
     let keys = Durable::<Keys>::new(&cluster, "keys", 8)?;
     if node.index() > 0 {
         let pool = node.shared::<SimStore<Tables>>().pool(4);
         node.expose(pool.clone());
-        let mut settings = Settings::default();
-        settings.plant(bug);
-        keys.serve(Keys(Arc::default()), Arc::new(pool), settings).await?;
+        keys.serve(Keys(Arc::default()), Arc::new(pool), Settings::default()).await?;
     }
     node.expose(keys);
     std::future::pending().await
@@ -130,19 +129,19 @@ async fn run(nemesis: Nemesis) -> Result<(), Failure> {
     Ok(())
 }
 
-fn simulation(bug: Option<Bug>) -> Simulation {
+fn simulation() -> Simulation {
     Simulation::new(1 + SERVERS)
         .at_least(1 + SERVERS)
         .sharing(|| SimStore::new(Tables::default(), 5 * MS, 256))
         .sharing(|| HasEnded(false.into()))
-        .system(move |node| member(node, bug))
+        .system(member)
         .nemesis(20 * S..200 * S, run)
         .finally("the trial has ended", |node| node.shared::<HasEnded>().0.load(Ordering::Relaxed))
 }
 
 #[test]
 fn late_commits_keep_their_order_and_long_transactions_slow_no_read() {
-    simulation(None).seeds(0..8).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation().seeds(0..8).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
@@ -154,8 +153,8 @@ fn a_floor_that_is_planted_too_high_or_too_low_is_found() {
         (Bug::KeepsFloorAfterLateCommit, OVERTAKEN, 6),
         (Bug::ForgetsFloors, READS_GROW, 0),
     ] {
-        let mut failures =
-            (first..40).chain(0..first).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
+        let _planted = bug.plant();
+        let mut failures = (first..40).chain(0..first).filter_map(|seed| simulation().seeds([seed]).try_run().err());
         let found = failures.find(|failure| failure.to_string().contains(words));
         eprintln!("{bug:?} is found by seed {}", found.unwrap_or_else(|| panic!("{bug:?} was not found")).seed);
     }

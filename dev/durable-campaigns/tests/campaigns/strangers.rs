@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use campaign_support::world::{Failure, S};
 use cluster_durable::store::{Arbiter, Tables};
-use cluster_durable::{Bug, Durable, Entity, Settings, Turn};
+use cluster_durable::{Durable, Entity, Settings, Turn};
 use cluster_manager::types::seed::Draws;
 use cluster_manager::{Channel, HandlerError};
+use cluster_sites::internal::Bug;
 use cluster_testkit::{Act, Nemesis, SimNode, SimStore, Simulation, StoreFault};
 use tokio::time::sleep;
 
@@ -86,7 +87,7 @@ impl Shared {
     }
 }
 
-async fn member(node: SimNode, bug: Option<Bug>) -> Result<(), Failure> {
+async fn member(node: SimNode) -> Result<(), Failure> {
     let cluster = node.start_joining(node.builder())?;
     let marks = Durable::new(&cluster, "marks", SHARDS)?;
     let shared = node.shared::<Shared>();
@@ -94,7 +95,6 @@ async fn member(node: SimNode, bug: Option<Bug>) -> Result<(), Failure> {
     let mut settings = Settings::default();
     settings.arbiter = Some(Arbiter::Store);
     settings.waits_for_store = true;
-    settings.plant(bug);
     if node.index() != CALLER {
         let pool = shared.with(|world| world.databases[database].store.pool(4));
         node.expose(pool.clone());
@@ -251,11 +251,11 @@ impl Platform {
     }
 }
 
-fn simulation(bug: Option<Bug>) -> Simulation {
+fn simulation() -> Simulation {
     Simulation::new(NODES)
         .at_least(NODES)
         .sharing(Shared::new)
-        .system(move |node| member(node, bug))
+        .system(member)
         .nemesis(10 * S..160 * S, Platform::run)
         .then_quiet(S)
         .finally("the audit has ended", |node| node.shared::<Shared>().with(|world| world.is_audited))
@@ -263,19 +263,20 @@ fn simulation(bug: Option<Bug>) -> Simulation {
 
 #[test]
 fn an_acknowledged_write_is_in_its_callers_database() {
-    simulation(None).seeds(0..6).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation().seeds(0..6).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// A replica of a copy takes a server's name while the caller shuts down.
 #[test]
 fn a_seed_that_has_misplaced_a_write_keeps_it() {
-    simulation(None).seeds([2_701_020_048]).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation().seeds([2_701_020_048]).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
 fn planted_requests_to_another_database_are_found() {
     for bug in [Bug::TrustsStrangers, Bug::CallsAnySide] {
-        let mut failures = (0..6).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
+        let _planted = bug.plant();
+        let mut failures = (0..6).filter_map(|seed| simulation().seeds([seed]).try_run().err());
         assert!(failures.any(|failure| failure.to_string().contains(MISPLACED)), "{bug:?} was not found");
     }
 }

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
-#[cfg(feature = "planted")]
-use cluster_manager::{ClusterConfig, Profile};
+use cluster_sim::bugs;
 use cluster_sim::liars::{Outcome, run_world};
+use cluster_sites::internal::Bug;
 
 use super::batch::run;
 
@@ -18,8 +18,8 @@ const TOLD_EVERY: usize = 5_000;
 
 /// Prints what a liar achieved in this many clusters; returns whether it achieved nothing forbidden.
 pub(crate) fn liars(jobs: usize, base: u64, seeds: usize, plant: Option<&str>) -> bool {
-    let config = match config(plant) {
-        Ok(config) => config,
+    let bug = match core_bug(plant) {
+        Ok(bug) => bug,
         Err(reason) => {
             eprintln!("error: {reason}");
             return false;
@@ -27,7 +27,8 @@ pub(crate) fn liars(jobs: usize, base: u64, seeds: usize, plant: Option<&str>) -
     };
     let done = AtomicUsize::new(0);
     let outcomes: Vec<Outcome> = run(jobs, seeds, |i| {
-        let outcome = run_world(&config, base + i as u64);
+        let _planted = bug.map(Bug::plant);
+        let outcome = run_world(&SwimConfig::lan(), base + i as u64);
         let count = done.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_multiple_of(TOLD_EVERY) {
             eprintln!("{count} of {seeds}");
@@ -62,21 +63,13 @@ pub(crate) fn liars(jobs: usize, base: u64, seeds: usize, plant: Option<&str>) -
     failed == 0
 }
 
-#[cfg(feature = "planted")]
-pub(super) fn config(plant: Option<&str>) -> Result<SwimConfig, String> {
-    let mut config = ClusterConfig::new(Profile::Lan);
-    let Some(name) = plant else { return Ok(config.swim) };
-    cluster_sim::bugs::plant(name, &mut config);
-    if config.swim.bug.is_none() {
-        return Err(format!("{name:?} is not a planted bug of the core"));
-    }
-    Ok(config.swim)
-}
-
-#[cfg(not(feature = "planted"))]
-pub(super) fn config(plant: Option<&str>) -> Result<SwimConfig, String> {
-    match plant {
-        None => Ok(SwimConfig::lan()),
-        Some(name) => Err(format!("to plant {name:?} this program must be built with feature `planted`")),
+/// The bug of the membership core with this name, if a name is given.
+pub(super) fn core_bug(plant: Option<&str>) -> Result<Option<Bug>, String> {
+    let Some(name) = plant else { return Ok(None) };
+    let bug = bugs::named(name)?;
+    if Bug::MEMBERSHIP.contains(&bug) {
+        Ok(Some(bug))
+    } else {
+        Err(format!("{name:?} is not a planted bug of the core"))
     }
 }

@@ -1,27 +1,32 @@
 //! Thousands of clusters whose nodes ask for their own standing.
 
+use cluster_gossip::SwimConfig;
 use cluster_sim::standings::{Outcome, Partitions, run_world};
+use cluster_sites::internal::Bug;
 
 use super::batch::run;
-use super::liars::config;
+use super::liars::core_bug;
 
 /// How many findings are printed; the others are only counted.
 const PRINTED: usize = 20;
 
 /// Prints what the nodes of this many clusters were told about their own standing; returns whether it was always true.
 pub(crate) fn standings(jobs: usize, base: u64, seeds: usize, overlap: bool, plant: Option<&str>) -> bool {
-    let config = match config(plant) {
-        Ok(config) => config,
+    let bug = match core_bug(plant) {
+        Ok(bug) => bug,
         Err(reason) => {
             eprintln!("error: {reason}");
             return false;
         }
     };
     let partitions = if overlap { Partitions::Overlap } else { Partitions::Follow };
-    let outcomes: Vec<Outcome> = run(jobs, seeds, |i| run_world(&config, partitions, base + i as u64))
-        .into_iter()
-        .map(Option::unwrap_or_default)
-        .collect();
+    let outcomes: Vec<Outcome> = run(jobs, seeds, |i| {
+        let _planted = bug.map(Bug::plant);
+        run_world(&SwimConfig::lan(), partitions, base + i as u64)
+    })
+    .into_iter()
+    .map(Option::unwrap_or_default)
+    .collect();
     let declared: usize = outcomes.iter().map(|outcome| outcome.declared).sum();
     let good: u64 = outcomes.iter().map(|outcome| outcome.good).sum();
     let failed = outcomes.iter().filter(|outcome| !outcome.findings.is_empty()).count();

@@ -11,7 +11,7 @@ mod stalls;
 
 use std::sync::Arc;
 
-use cluster_pool::planted::Bug;
+use cluster_sites::internal::Bug;
 use cluster_testkit::Simulation;
 
 use ledger::Ledger;
@@ -55,10 +55,11 @@ fn drawn_applications_leave_a_light_flow_its_latency() {
 
 /// Asserts that some seed breaks this invariant with the bug, and passes without it.
 fn assert_found(simulation: fn(u64) -> Simulation, bug: Bug, invariant: &str) {
-    let planted = Simulation::drawn(move |seed| simulation(seed).configure(move |config| config.pool.bug = Some(bug)));
-    let mut failures = SEARCH.filter_map(|seed| planted.clone().seeds([seed]).try_run().err());
+    let planted = bug.plant();
+    let mut failures = SEARCH.filter_map(|seed| Simulation::drawn(simulation).seeds([seed]).try_run().err());
     let jam = failures.find(|failure| failure.to_string().contains(invariant));
     let failure = jam.expect("no seed jams");
+    drop(planted);
     Simulation::drawn(simulation).seeds([failure.seed]).run();
 }
 

@@ -6,7 +6,7 @@ mod ledger;
 mod plan;
 mod programs;
 
-use cluster_pool::planted::Bug;
+use cluster_sites::internal::Bug;
 use cluster_testkit::Simulation;
 
 use ledger::{AVOIDANCE, GOODPUT, INVARIANTS, Ledger, NAMES, SHARE, UPKEEP};
@@ -15,7 +15,7 @@ use plan::{CALL_MAX, Plan};
 /// The seeds within which a planted bug must be found.
 const SEARCH: std::ops::Range<u64> = 0..40;
 
-fn simulation(seed: u64, bug: Option<Bug>) -> Simulation {
+fn simulation(seed: u64) -> Simulation {
     let plan = Plan::draw(seed);
     let mut simulation = Simulation::new(plan.servers).at_least(plan.servers).system(programs::serve);
     let mut last_act = std::time::Duration::ZERO;
@@ -24,7 +24,7 @@ fn simulation(seed: u64, bug: Option<Bug>) -> Simulation {
         last_act = at;
     }
     for _ in &plan.clients {
-        simulation = simulation.client(move |client| programs::drive(client, bug));
+        simulation = simulation.client(programs::drive);
     }
     for (name, check) in INVARIANTS {
         simulation = simulation.at_the_end(name, move |end| end.shared::<Ledger>().check(check));
@@ -34,20 +34,17 @@ fn simulation(seed: u64, bug: Option<Bug>) -> Simulation {
 
 #[test]
 fn drawn_clients_keep_every_invariant() {
-    Simulation::drawn(|seed| simulation(seed, None)).seeds(0..80).run();
+    Simulation::drawn(simulation).seeds(0..80).run();
 }
 
 #[test]
 fn a_seed_of_clients_repeats() {
-    Simulation::drawn(|seed| simulation(seed, None))
-        .seeds(0..3)
-        .try_run_twice()
-        .unwrap_or_else(|failure| panic!("{failure}"));
+    Simulation::drawn(simulation).seeds(0..3).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
 fn each_mistake_of_a_client_is_found() {
-    for &bug in Bug::OF_CLIENTS {
+    for &bug in Bug::CLIENT {
         let invariant = match bug {
             Bug::ClientLoadsOneHost => GOODPUT,
             Bug::ClientAwaitsDeadHost => UPKEEP,
@@ -56,8 +53,8 @@ fn each_mistake_of_a_client_is_found() {
             Bug::ClientTrustsFormerAddress => NAMES,
             _ => panic!("no invariant is named for {bug:?}"),
         };
-        let planted = Simulation::drawn(move |seed| simulation(seed, Some(bug)));
-        let mut failures = SEARCH.filter_map(|seed| planted.clone().seeds([seed]).try_run().err());
+        let _planted = bug.plant();
+        let mut failures = SEARCH.filter_map(|seed| Simulation::drawn(simulation).seeds([seed]).try_run().err());
         assert!(failures.any(|failure| failure.to_string().contains(invariant)), "{bug:?} is not found");
     }
 }

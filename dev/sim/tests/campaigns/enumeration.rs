@@ -1,7 +1,7 @@
 //! All schedules of up to two steps on three nodes. `cargo xtask sim leaders` plays three steps on two to five.
 
-use cluster_lease::planted::Bug;
 use cluster_sim::leaders::{Majority, PACES, Schedule, Step, Trial};
+use cluster_sites::internal::Bug;
 
 fn first_finding(trial: &Trial, nodes: usize) -> Option<String> {
     Schedule::all(nodes, 2).iter().find_map(|schedule| trial.play(schedule).err())
@@ -32,8 +32,8 @@ fn the_enumeration_finds_each_planted_bug() {
         (Bug::GrantsAfterRestart, PACES[0], "both"),
         (Bug::EndorsesAnyone, PACES[1], "both in good standing"),
     ] {
-        let mut trial = Trial::new(Majority::OfRoster, pace);
-        trial.bug = Some(bug);
+        let _planted = bug.plant();
+        let trial = Trial::new(Majority::OfRoster, pace);
         let finding = schedules.iter().find_map(|schedule| trial.play(schedule).err());
         assert!(finding.as_ref().is_some_and(|finding| finding.contains(found)), "{bug:?}: {finding:?}");
     }

@@ -2,7 +2,9 @@
 //! clusters.
 
 use cluster_gossip::SwimConfig;
+use cluster_sim::bugs::FOR_LIARS;
 use cluster_sim::liars::run_world;
+use cluster_sites::internal::Bug;
 
 #[test]
 fn no_lie_fails_an_honest_member_nor_takes_its_name() {
@@ -18,19 +20,16 @@ fn no_lie_fails_an_honest_member_nor_takes_its_name() {
 }
 
 /// Each mistake that lets a liar succeed is planted, and found.
-#[cfg(feature = "planted")]
 #[test]
 fn each_mistake_that_believes_a_liar_is_found() {
-    use cluster_gossip::planted::Bug;
-    use cluster_sim::bugs::FOR_LIARS;
     for (bug, shows, first) in [
         (Bug::BelievesVotes, "declared", 560),
         (Bug::BelievesLeaves, "to have left", 1),
         (Bug::NameLostUnseen, "gave up its name", 1),
     ] {
-        assert!(FOR_LIARS.contains(&format!("{bug:?}").as_str()));
-        let mut config = SwimConfig::lan();
-        config.bug = Some(bug);
+        assert!(FOR_LIARS.contains(&bug));
+        let _planted = bug.plant();
+        let config = SwimConfig::lan();
         let found =
             (first..first + 60).find(|seed| run_world(&config, *seed).findings.iter().any(|what| what.contains(shows)));
         assert!(found.is_some(), "{bug:?} is not found");

@@ -7,7 +7,6 @@ mod enumeration;
 mod levels;
 mod liars;
 mod planted;
-#[cfg(feature = "planted")]
 mod planted_stack;
 mod regressions;
 mod seeds;

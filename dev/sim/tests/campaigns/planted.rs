@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_gossip::planted::Bug;
+use cluster_sim::bugs::IN_THE_ENGINE;
+use cluster_sites::internal::Bug;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{Claim, Instant, State};
 
@@ -23,10 +24,8 @@ fn reports(world: &EngineWorld, event: &str, about: usize, since: Instant) -> Ve
 }
 
 /// Describes the first broken promise that this test can detect.
-fn gauntlet(bug: Option<Bug>, seed: u64) -> Result<(), String> {
-    let mut config = WorldConfig::default();
-    config.swim.bug = bug;
-    let mut world = EngineWorld::new(config, seed);
+fn gauntlet(seed: u64) -> Result<(), String> {
+    let mut world = EngineWorld::new(WorldConfig::default(), seed);
     world.start_cluster(NODES);
     if world.run_until(secs(30), EngineWorld::is_converged).is_none() {
         return Err("they did not meet".into());
@@ -135,14 +134,15 @@ fn end_state(world: &EngineWorld) -> Result<(), String> {
 #[test]
 fn a_sound_core_passes_the_gauntlet() {
     for seed in 0..10 {
-        assert_eq!(gauntlet(None, seed), Ok(()), "seed {seed}");
+        assert_eq!(gauntlet(seed), Ok(()), "seed {seed}");
     }
 }
 
 #[test]
 fn every_planted_mistake_is_found_within_three_seeds() {
-    for &bug in Bug::IN_THE_ENGINE {
-        let found = (0..SEEDS).find_map(|seed| gauntlet(Some(bug), seed).err());
+    for &bug in IN_THE_ENGINE {
+        let _planted = bug.plant();
+        let found = (0..SEEDS).find_map(|seed| gauntlet(seed).err());
         assert!(found.is_some(), "{bug:?} went unnoticed");
     }
 }

@@ -3,6 +3,7 @@
 
 use cluster_gossip::SwimConfig;
 use cluster_sim::standings::{Partitions, run_world};
+use cluster_sites::internal::Bug;
 
 #[test]
 fn members_in_good_standing_never_declare_each_other_failed() {
@@ -25,11 +26,10 @@ fn a_formerly_isolated_node_causes_no_wrong_verdict_later() {
     }
 }
 
-#[cfg(feature = "planted")]
 #[test]
 fn a_smaller_side_that_takes_itself_for_everybody_is_found() {
-    let mut config = SwimConfig::lan();
-    config.bug = Some(cluster_gossip::planted::Bug::ForgetsTheMissing);
+    let _planted = Bug::ForgetsTheMissing.plant();
+    let config = SwimConfig::lan();
     let found = (1..=40).find(|seed| {
         let findings = run_world(&config, Partitions::Follow, *seed).findings;
         findings.iter().any(|what| what.contains("both in good standing"))

@@ -7,19 +7,19 @@ mod ledger;
 mod model;
 mod process;
 
-use cluster_shards::Bug;
+use cluster_sites::internal::Bug;
 use cluster_testkit::Simulation;
 
 use ledger::Ledger;
 use model::{Application, FAULTS, NODES};
 
-fn simulation(bug: Option<Bug>) -> Simulation {
-    Simulation::drawn(move |seed| {
+fn simulation() -> Simulation {
+    Simulation::drawn(|seed| {
         let app = Application::draw(seed);
         Simulation::new(NODES)
             .at_least(NODES)
             .sharing(move || Ledger::new(app))
-            .system(move |node| process::run(node, bug))
+            .system(process::run)
             .nemesis(FAULTS.start..app.calm(), faults::run)
             .then_quiet(app.end() - app.calm())
             .recovering()
@@ -30,28 +30,29 @@ fn simulation(bug: Option<Bug>) -> Simulation {
 #[test]
 fn drawn_services_keep_every_invariant() {
     // The store's faults are not in a schedule, so a failure is not shrunk.
-    simulation(None).seeds(0..10).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation().seeds(0..10).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
 fn a_seed_of_a_drawn_service_gives_the_same_run_twice() {
-    simulation(None).seeds([10]).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation().seeds([10]).try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// In these, a retry or a stand-in can get ahead of the request that waits for a cycle's shard to be loaded again.
 #[test]
 fn the_reload_after_a_cycle_costs_no_other_request() {
     let seeds = [70_156, 70_215, 70_235, 70_279, 70_339, 70_461, 70_497];
-    simulation(None).seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
+    simulation().seeds(seeds).try_run().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 /// The search begins with the seed that is likeliest to show it.
 fn assert_found(bug: Bug, invariant: &str, first: u64) {
-    let mut failures =
-        (first..40).chain(0..first).filter_map(|seed| simulation(Some(bug)).seeds([seed]).try_run().err());
+    let planted = bug.plant();
+    let mut failures = (first..40).chain(0..first).filter_map(|seed| simulation().seeds([seed]).try_run().err());
     let found = failures.find(|failure| failure.to_string().contains(invariant));
     let seed = found.unwrap_or_else(|| panic!("{bug:?} was not found")).seed;
-    assert!(simulation(None).seeds([seed]).try_run().is_ok(), "seed {seed} fails without {bug:?} too");
+    drop(planted);
+    assert!(simulation().seeds([seed]).try_run().is_ok(), "seed {seed} fails without {bug:?} too");
 }
 
 #[test]

@@ -2,20 +2,13 @@
 
 use std::io;
 
+use cluster_sites::planted;
 use cluster_testkit::{BlockingFile, SimNode};
 use raft_kv::store::Store;
 use redb::{BackendError, StorageBackend};
 
-/// Whether synced data survives a power cut.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Syncs {
-    Kept,
-    /// A planted bug: a sync reports success, but does nothing.
-    Forgotten,
-}
-
 #[derive(Debug)]
-struct OnSimulatedDisk(BlockingFile, Syncs);
+struct OnSimulatedDisk(BlockingFile);
 
 fn place(at: u64) -> Result<usize, BackendError> {
     usize::try_from(at).map_err(|error| BackendError::Io(io::Error::other(error)))
@@ -35,10 +28,7 @@ impl StorageBackend for OnSimulatedDisk {
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
-        match self.1 {
-            Syncs::Kept => self.0.sync().map_err(BackendError::Io),
-            Syncs::Forgotten => Ok(()),
-        }
+        if planted!(LosesSyncs) { Ok(()) } else { self.0.sync().map_err(BackendError::Io) }
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
@@ -46,7 +36,7 @@ impl StorageBackend for OnSimulatedDisk {
     }
 }
 
-pub(crate) async fn store_of(node: &SimNode, syncs: Syncs) -> io::Result<Store> {
+pub(crate) async fn store_of(node: &SimNode) -> io::Result<Store> {
     let file = node.disk().open("store.redb").await?;
-    Store::over(OnSimulatedDisk(file.blocking(), syncs))
+    Store::over(OnSimulatedDisk(file.blocking()))
 }

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use cluster_manager::pool::ConnectionConfig;
 use cluster_raft::config;
 use cluster_raft::openraft::{Config, SnapshotPolicy};
+use cluster_sites::internal::Bug;
+use cluster_sites::planted;
 use cluster_testkit::{Nemesis, SimClient, SimNode, Simulation};
 use raft_kv::Failure;
 use raft_kv::change::{Change, Outcome};
@@ -15,7 +17,7 @@ use raft_kv::node::Replica;
 use raft_kv::protocol::{Answer, Asked, Operation};
 use tokio::time::Instant;
 
-use crate::disk::{Syncs, store_of};
+use crate::disk::store_of;
 use crate::history::{History, Said};
 
 const S: Duration = Duration::from_secs(1);
@@ -23,18 +25,6 @@ const S: Duration = Duration::from_secs(1);
 const NODES: usize = 5;
 const CLIENTS: usize = 4;
 const KEYS: u64 = 3;
-
-/// Bugs that are typical of such stores. Each must be found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Planted {
-    Nothing,
-    /// Every node answers reads from its own state.
-    StaleReads,
-    /// A change that is sent again is applied again.
-    DoubleApplies,
-    /// Synced data is not really on the disk.
-    LostSyncs,
-}
 
 /// One clock for the history of all nodes and clients.
 #[derive(Default)]
@@ -47,12 +37,11 @@ impl Clock {
 }
 
 /// A node of the store, restarted whenever its disk has failed.
-async fn serve(node: SimNode, config: Config, planted: Planted) -> Result<(), Failure> {
-    let syncs = if planted == Planted::LostSyncs { Syncs::Forgotten } else { Syncs::Kept };
+async fn serve(node: SimNode, config: Config) -> Result<(), Failure> {
     let cluster = node.start(node.builder()).await?;
     loop {
         let started = async {
-            let store = store_of(&node, syncs).await?;
+            let store = store_of(&node).await?;
             let serving = Replica::start_as(&cluster, &store, |group| group.config(config.clone())).await?;
             serving.found(&node.names()).await?;
             Ok::<_, Failure>(serving)
@@ -70,7 +59,7 @@ async fn serve(node: SimNode, config: Config, planted: Planted) -> Result<(), Fa
 }
 
 /// Reads and writes a few keys, until some time after the last fault.
-async fn use_it(client: SimClient, planted: Planted, until: Duration) -> Result<(), Failure> {
+async fn use_it(client: SimClient, until: Duration) -> Result<(), Failure> {
     let connections = client.connect(ConnectionConfig::new(client.hosts())).await?;
     let (mut draws, tickets) = (client.rng("operations"), client.rng("tickets"));
     let tickets = std::sync::Mutex::new(tickets);
@@ -80,20 +69,15 @@ async fn use_it(client: SimClient, planted: Planted, until: Duration) -> Result<
         let key = format!("key-{}", draws.below(KEYS));
         let called = clock.now();
         if draws.below(2) == 0 {
-            let value = match planted {
-                Planted::StaleReads => store.peek(&key).await,
-                _ => store.get(&key).await,
-            };
+            let value = if planted!(ClientReadsStale) { store.peek(&key).await } else { store.get(&key).await };
             if let Ok(value) = value {
                 history.note(client.index(), (called, Some(clock.now())), &key, Said::Read(value));
             }
         } else {
             let value = Bytes::from(draws.below(1 << 32).to_string());
             let put = Change::Put(key.clone(), value.clone());
-            let outcome = match planted {
-                Planted::DoubleApplies => store.change_at_least_once(put).await,
-                _ => store.change(put).await,
-            };
+            let outcome =
+                if planted!(AppliesTwice) { store.change_at_least_once(put).await } else { store.change(put).await };
             match outcome {
                 Ok(Outcome::Done(before)) => {
                     let said = Said::Written(Some(value), Some(before));
@@ -112,7 +96,7 @@ async fn use_it(client: SimClient, planted: Planted, until: Duration) -> Result<
 }
 
 /// Adds the clients, and the checks of what they have seen.
-fn used(world: Simulation, planted: Planted, until: Duration) -> Simulation {
+fn used(world: Simulation, until: Duration) -> Simulation {
     let mut world = world
         .sharing(History::default)
         .sharing(Clock::default)
@@ -122,23 +106,23 @@ fn used(world: Simulation, planted: Planted, until: Duration) -> Simulation {
             _ => Ok(()),
         });
     for _ in 0..CLIENTS {
-        world = world.client(move |client| use_it(client, planted, until));
+        world = world.client(move |client| use_it(client, until));
     }
     world
 }
 
-fn world(planted: Planted) -> Simulation {
-    used(Simulation::new(NODES).system(move |node| serve(node, config(), planted)), planted, 60 * S)
+fn world() -> Simulation {
+    used(Simulation::new(NODES).system(|node| serve(node, config())), 60 * S)
 }
 
 /// Random faults that affect some of the nodes at a time.
-fn storm(planted: Planted) -> Simulation {
-    world(planted).swarm(5 * S..45 * S).then_quiet(20 * S)
+fn storm() -> Simulation {
+    world().swarm(5 * S..45 * S).then_quiet(20 * S)
 }
 
 /// All nodes lose power for a moment, twice.
-fn power_cuts(planted: Planted) -> Simulation {
-    let mut world = world(planted);
+fn power_cuts() -> Simulation {
+    let mut world = world();
     for at in [15, 30] {
         for node in 0..NODES {
             world = world.restart(at * S..(at + 2) * S, node);
@@ -147,8 +131,8 @@ fn power_cuts(planted: Planted) -> Simulation {
     world.then_quiet(30 * S)
 }
 
-async fn read(serving: &Replica, key: String, planted: Planted) -> Option<Option<Bytes>> {
-    let operation = if planted == Planted::StaleReads { Operation::Peek(key) } else { Operation::Get(key) };
+async fn read(serving: &Replica, key: String) -> Option<Option<Bytes>> {
+    let operation = if planted!(NodeReadsStale) { Operation::Peek(key) } else { Operation::Get(key) };
     match serving.answer(Asked { operation, forwarded: true }).await {
         Ok(Answer::Value(value)) => Some(value),
         _ => None,
@@ -157,10 +141,10 @@ async fn read(serving: &Replica, key: String, planted: Planted) -> Option<Option
 
 /// Serves before the node has found the others, and reads every key as soon as it can, unless another node leads: a
 /// client would need longer to find the leader.
-async fn serve_and_read(node: SimNode, planted: Planted) -> Result<(), Failure> {
+async fn serve_and_read(node: SimNode) -> Result<(), Failure> {
     let node = &node;
     let cluster = node.start_alone(node.builder())?;
-    let store = store_of(node, Syncs::Kept).await?;
+    let store = store_of(node).await?;
     // Left open, as in openraft's own defaults.
     let config = Config { enable_leader_restore: None, ..config() };
     let serving = &Replica::start_as(&cluster, &store, |group| group.config(config)).await?;
@@ -175,7 +159,7 @@ async fn serve_and_read(node: SimNode, planted: Planted) -> Result<(), Failure> 
         let key = format!("key-{key}");
         while serving.leader().is_none_or(|leader| leader == serving.raft().id()) {
             let called = clock.now();
-            if let Some(value) = read(serving, key.clone(), planted).await {
+            if let Some(value) = read(serving, key.clone()).await {
                 return history.note(CLIENTS + node.index(), (called, Some(clock.now())), &key, Said::Read(value));
             }
             node.sleep(S / 100).await;
@@ -186,7 +170,7 @@ async fn serve_and_read(node: SimNode, planted: Planted) -> Result<(), Failure> 
 }
 
 /// All of three nodes lose power at once, three times, and come back in any order.
-fn reads_after_power_cuts(planted: Planted) -> Simulation {
+fn reads_after_power_cuts() -> Simulation {
     let cut = async |nemesis: Nemesis| {
         let mut draws = nemesis.rng("power");
         for _ in 0..3 {
@@ -202,25 +186,25 @@ fn reads_after_power_cuts(planted: Planted) -> Simulation {
         }
         Ok::<_, Failure>(())
     };
-    let world = Simulation::new(3).system(move |node| serve_and_read(node, planted));
-    // The mistake is planted only in the nodes' own reads.
-    used(world.nemesis(S..13 * S, cut).then_quiet(10 * S), Planted::Nothing, 14 * S)
+    let world = Simulation::new(3).system(serve_and_read);
+    used(world.nemesis(S..13 * S, cut).then_quiet(10 * S), 14 * S)
 }
 
 #[test]
 fn reads_straight_after_a_power_cut_are_up_to_date() {
-    reads_after_power_cuts(Planted::Nothing).named("raft_kv at dawn").seeds(0..2).run();
+    reads_after_power_cuts().named("raft_kv at dawn").seeds(0..2).run();
 }
 
 #[test]
 fn a_stale_read_after_a_power_cut_is_found() {
-    let how = found(&reads_after_power_cuts(Planted::StaleReads).named("raft_kv too early").seeds(0..2));
+    let _planted = Bug::NodeReadsStale.plant();
+    let how = found(&reads_after_power_cuts().named("raft_kv too early").seeds(0..2));
     assert!(how.contains("it is one store"), "{how}");
 }
 
 #[test]
 fn a_seed_gives_the_same_run_again() {
-    let world = reads_after_power_cuts(Planted::Nothing).named("raft_kv twice").seeds(0..1);
+    let world = reads_after_power_cuts().named("raft_kv twice").seeds(0..1);
     world.try_run_twice().unwrap_or_else(|failure| panic!("{failure}"));
 }
 
@@ -229,14 +213,14 @@ fn it_is_one_store_whatever_happens_to_its_nodes() {
     // Regressions. Seed 17: replies that a former leader did not read kept links in use, and no node could shut down
     // cleanly. Seed 418: two returning nodes declared a member failed after two seconds of silence, because they
     // ignored what the others had heard.
-    storm(Planted::Nothing).named("raft_kv").seeds((0..4).chain([17, 418])).run();
+    storm().named("raft_kv").seeds((0..4).chain([17, 418])).run();
 }
 
 /// It takes snapshots so often that a node that was away needs one.
 fn short_logs(nodes: usize) -> Simulation {
     let snapshot_policy = SnapshotPolicy::LogsSinceLast(20);
     let config = Config { snapshot_policy, max_in_snapshot_log_to_keep: 2, ..config() };
-    Simulation::new(nodes).system(move |node| serve(node, config.clone(), Planted::Nothing))
+    Simulation::new(nodes).system(move |node| serve(node, config.clone()))
 }
 
 #[test]
@@ -245,18 +229,18 @@ fn it_is_one_store_through_rolling_restarts_with_snapshots() {
     for (turn, node) in (1..).zip([0, 1, 2, 0, 1, 2]) {
         world = world.restart(4 * turn * S..(4 * turn + 2) * S, node);
     }
-    used(world.then_quiet(10 * S), Planted::Nothing, 30 * S).named("raft_kv restarted").seeds(0..1).run();
+    used(world.then_quiet(10 * S), 30 * S).named("raft_kv restarted").seeds(0..1).run();
 }
 
 #[test]
 fn it_is_one_store_with_snapshots_whatever_happens() {
     let world = short_logs(NODES).swarm(5 * S..35 * S).then_quiet(20 * S);
-    used(world, Planted::Nothing, 50 * S).named("raft_kv with snapshots").seeds(0..1).run();
+    used(world, 50 * S).named("raft_kv with snapshots").seeds(0..1).run();
 }
 
 #[test]
 fn acknowledged_writes_survive_a_power_cut() {
-    power_cuts(Planted::Nothing).named("raft_kv in the dark").seeds(0..4).run();
+    power_cuts().named("raft_kv in the dark").seeds(0..4).run();
 }
 
 /// The findings for the first seed that reveals a planted bug.
@@ -267,12 +251,13 @@ fn found(simulation: &Simulation) -> String {
 
 #[test]
 fn planted_mistakes_are_found() {
-    for simulation in [
-        storm(Planted::StaleReads).named("raft_kv with stale reads").seeds(0..16),
+    for (bug, simulation) in [
+        (Bug::ClientReadsStale, storm().named("raft_kv with stale reads").seeds(0..16)),
         // Seeds 0 and 1 do not reveal it.
-        storm(Planted::DoubleApplies).named("raft_kv that does things twice").seeds(2..16),
-        power_cuts(Planted::LostSyncs).named("raft_kv on a disk that forgets").seeds(0..4),
+        (Bug::AppliesTwice, storm().named("raft_kv that does things twice").seeds(2..16)),
+        (Bug::LosesSyncs, power_cuts().named("raft_kv on a disk that forgets").seeds(0..4)),
     ] {
+        let _planted = bug.plant();
         let how = found(&simulation);
         assert!(how.contains("it is one store"), "{how}");
     }

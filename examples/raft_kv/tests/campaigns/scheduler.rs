@@ -9,7 +9,7 @@ use raft_kv::Failure;
 use raft_kv::node::Replica;
 use raft_kv::scheduler::Scheduler;
 
-use crate::disk::{Syncs, store_of};
+use crate::disk::store_of;
 
 const S: Duration = Duration::from_secs(1);
 
@@ -46,7 +46,7 @@ async fn schedule(node: SimNode) -> Result<(), Failure> {
     let runs = node.shared::<Runs>();
     loop {
         let started = async {
-            let store = store_of(&node, Syncs::Kept).await?;
+            let store = store_of(&node).await?;
             let serving = Replica::start(&cluster, &store).await?;
             serving.found(&node.names()).await?;
             Ok::<_, Failure>(serving)

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
+use cluster_sites::planted;
 use tokio::time::{Instant, sleep};
 
 use super::hints::Hints;
@@ -27,7 +28,6 @@ use crate::owner::database::call_slots::CallSlot;
 use crate::owner::health::monitor::Problem;
 use crate::owner::shard::journal::Conflict;
 use crate::owner::shard::loaded::LoadedShard;
-use crate::planted::Bug;
 use crate::store::calls::{TIMEOUT, pause_after};
 use crate::store::{Commit, Head};
 use crate::wire::Refusal;
@@ -96,7 +96,7 @@ impl CommitWriter {
     }
 
     fn resize_budget(&self) {
-        let size = if Bug::CommitsGrow.is_planted() { KIB_MAX } else { self.sizer.limit() };
+        let size = if planted!(CommitsGrow) { KIB_MAX } else { self.sizer.limit() };
         // The budget holds two batches: the one in flight, and the next.
         self.group.commit_queue.budget.resize(2 * size * 1024);
     }
@@ -212,7 +212,7 @@ impl CommitWriter {
     }
 
     fn fail(&self, loaded: &LoadedShard, problem: &str) {
-        let refusal = if Bug::AssumesCommitFailed.is_planted() { Refusal::Failed } else { Refusal::Unknown };
+        let refusal = if planted!(AssumesCommitFailed) { Refusal::Failed } else { Refusal::Unknown };
         loaded.fail(problem, &refusal(problem.into()));
     }
 

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use cluster_manager::types::sync::Mutex;
+use cluster_sites::planted;
 use futures_util::future::BoxFuture;
 use hashlink::LruCache;
 use tokio::sync::{Notify, oneshot};
@@ -23,7 +24,6 @@ use crate::owner::admission::deadlines::Priority;
 use crate::owner::admission::fair_queue::{Arrival, FairQueue};
 use crate::owner::health::monitor::Problem;
 use crate::owner::shard::freshness::KnownHead;
-use crate::planted::Bug;
 use crate::store::calls::pause_after;
 use crate::store::{Found, Lookup};
 use crate::sync::requeue;
@@ -244,8 +244,7 @@ impl Reader {
         let mut size = 0;
         while size < limit
             && state.outage.is_none()
-            && let Some(entry) =
-                if Bug::AdmitsTwice.is_planted() { state.waiting.pop_oldest() } else { state.waiting.pop() }
+            && let Some(entry) = if planted!(AdmitsTwice) { state.waiting.pop_oldest() } else { state.waiting.pop() }
         {
             size += entry.size;
             batch.entries.push(entry);
@@ -260,7 +259,7 @@ impl Reader {
         let mut fits = |entry: &Entry| {
             let is_first = size == 0;
             size += entry.size;
-            is_first || size <= limit || Bug::RepeatsFailedReads.is_planted()
+            is_first || size <= limit || planted!(RepeatsFailedReads)
         };
         while let Some(mut batch) = state.retries.pop_front() {
             batch.entries.retain(|entry| !entry.answer.is_closed());
@@ -316,7 +315,7 @@ impl Reader {
         if !(is_first_failure && is_store_up) {
             state.outage = (!is_store_up).then(|| error.problem.clone());
         }
-        if !is_store_up || Bug::RepeatsFailedReads.is_planted() {
+        if !is_store_up || planted!(RepeatsFailedReads) {
             state.retries.push_back(batch);
         } else if batch.entries.len() > 1 {
             let half = batch.entries.split_off(batch.entries.len() / 2);

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::Spawner;
+use cluster_sites::planted;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -36,7 +37,6 @@ use crate::owner::shard::effects::Effects;
 use crate::owner::shard::loaded::{LoadedShard, Staged};
 use crate::owner::turn::handler;
 use crate::owner::turn::key_access::KeyAccess;
-use crate::planted::Bug;
 use crate::store::Message;
 use crate::wire::Refusal;
 
@@ -91,7 +91,7 @@ pub(crate) async fn stop_when_draining(group: Arc<GroupContext>) {
 /// Whatever happens, the scheduler hears when the key's next message may start, and when this one has left memory.
 /// A planned move waits until `running` is dropped.
 async fn deliver(group: &GroupContext, shard: &Arc<LoadedShard>, mut run: Run, running: TaskTrackerToken) {
-    let is_released_early = Bug::QueuesAllMessages.is_planted();
+    let is_released_early = planted!(QueuesAllMessages);
     if is_released_early {
         group.scheduler.handle_staged(&run.ticket);
     }
@@ -242,7 +242,7 @@ async fn take_turn(access: &mut KeyAccess<'_>, run: &Run) -> Result<(Staged, Out
         let guard = lock_key(access, run).await?;
         let state = match access.state().await {
             Ok(state) => state,
-            Err(refusal) if Bug::CountsUnreadableState.is_planted() && refusal != Refusal::stale_answer() => {
+            Err(refusal) if planted!(CountsUnreadableState) && refusal != Refusal::stale_answer() => {
                 drop(guard);
                 let postponed = retries::after_failure(&run.message, group.database.now());
                 return Ok((replace_row(access, run, postponed).await?, Outcome::Failed(refusal.into_reason())));

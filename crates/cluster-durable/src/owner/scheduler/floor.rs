@@ -7,10 +7,10 @@
 
 use std::time::Duration;
 
+use cluster_sites::planted;
 use tokio::time::Instant;
 
 use super::Time;
-use crate::planted::Bug;
 use crate::store::{Floor, Page, Scan};
 
 /// The time between two renewals. It doubles after a failure, because a renewal can be what makes a read too slow.
@@ -39,8 +39,8 @@ impl ShardFloor {
     }
 
     pub(super) fn handle_page(&mut self, page: &Page, time: Time) {
-        let Some(mut floor) = page.floor.filter(|_| !Bug::ForgetsFloors.is_planted()) else { return };
-        if Bug::RaisesFloorTooHigh.is_planted() {
+        let Some(mut floor) = page.floor.filter(|_| !planted!(ForgetsFloors)) else { return };
+        if planted!(RaisesFloorTooHigh) {
             floor.due = floor.due.max(time.likely_visible());
         }
         self.floor = Some(floor);

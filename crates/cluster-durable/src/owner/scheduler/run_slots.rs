@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use cluster_sites::planted;
 use tokio::time::Instant;
 
 use crate::owner::admission::fair_queue::{Arrival, FairQueue};
-use crate::planted::Bug;
 use crate::store::Message;
 
 /// This many reserved slots can be taken at once.
@@ -36,7 +36,7 @@ pub(super) struct RunSlots<T> {
 
 impl<T> RunSlots<T> {
     pub(super) fn new(count: usize, timeout: Duration, now: Instant) -> Self {
-        let reserved = if Bug::BacklogTakesAllPlaces.is_planted() { 0 } else { count / 2 };
+        let reserved = if planted!(BacklogTakesAllPlaces) { 0 } else { count / 2 };
         let tokens = reserved.min(BURST_MAX) as f64;
         Self {
             ready: FairQueue::default(),

@@ -14,6 +14,7 @@ use std::pin::pin;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use cluster_sites::planted;
 use tokio::sync::SemaphorePermit;
 
 use super::key_access::KeyAccess;
@@ -25,7 +26,6 @@ use crate::entity::erased::{Cause, Input};
 use crate::owner::admission::byte_budget::{Permit, SMALL};
 use crate::owner::shard::effects::Effects;
 use crate::owner::shard::loaded::LoadedShard;
-use crate::planted::Bug;
 use crate::store::Receipt;
 use crate::wire::{Ask, Refusal};
 
@@ -116,7 +116,7 @@ fn add_receipt(access: &KeyAccess<'_>, ask: &Ask, outcome: &Result<Bytes, Refusa
     };
     if is_remembered && let Some(body) = receipt::body(&ask.request, outcome) {
         let expires = match ask.attempt {
-            _ if Bug::ForgetsIdsEarly.is_planted() => 0,
+            _ if planted!(ForgetsIdsEarly) => 0,
             // `millis` caps the caller's number at what a store can hold.
             Some(attempt) => millis(Duration::from_millis(attempt.expires)),
             None => access.shard.clock() + millis(access.group.settings.id_retention),
@@ -139,12 +139,12 @@ fn status_in_memory(shard: &LoadedShard, ask: &Ask) -> Result<Option<IdStatus<'s
 /// leaves the key to others, so that the look-ups of a busy key overlap.
 async fn status_in_store<'a>(request: &mut Request<'a>, ask: &Ask) -> Result<IdStatus<'a>, Refusal> {
     let mut key_guard = request.access.lock.try_acquire();
-    if Bug::AdmitsTwice.is_planted() || request.access.state_in_memory()?.is_some() {
+    if planted!(AdmitsTwice) || request.access.state_in_memory()?.is_some() {
         key_guard = None;
     }
     request.reserve_commit().await?;
     let (receipt, state) = request.access.look_up(Some(&ask.id), key_guard.is_some()).await?;
-    if !Bug::AdmitsTwice.is_planted() {
+    if !planted!(AdmitsTwice) {
         request.admit();
     }
     // The receipt may have expired and been deleted while the look-up waited.

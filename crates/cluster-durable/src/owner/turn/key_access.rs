@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_sites::planted;
 
 use crate::encoding::format::{ROW_OVERHEAD, VALUE_LEN_MAX};
 use crate::encoding::record::StoredState;
@@ -23,7 +24,6 @@ use crate::owner::context::GroupContext;
 use crate::owner::health::monitor::Problem;
 use crate::owner::shard::effects::Effects;
 use crate::owner::shard::loaded::{LoadedShard, Staged};
-use crate::planted::Bug;
 use crate::store::{Found, Lookup};
 use crate::wire::Refusal;
 
@@ -52,7 +52,7 @@ impl<'a> KeyAccess<'a> {
 
     pub(super) fn state_in_memory(&self) -> Result<Option<StoredState>, Refusal> {
         let cached = self.group.cache.lock().get(self.shard.token(), self.key);
-        if cached.is_some() || Bug::EvictsUncommitted.is_planted() {
+        if cached.is_some() || planted!(EvictsUncommitted) {
             return Ok(cached);
         }
         self.shard.journal(|journal| journal.state(self.key))
@@ -150,7 +150,7 @@ impl<'a> KeyAccess<'a> {
         let withdrawn = effects.withdrawn.clone();
         // The scheduler and the cache must hear of the turn before a commit can take it out of the journal.
         group.commit_queue.stage(shard, key, effects, permit, |journal| {
-            if !withdrawn.is_empty() && !Bug::RunsWithdrawnMessages.is_planted() {
+            if !withdrawn.is_empty() && !planted!(RunsWithdrawnMessages) {
                 let turn = journal.last_turn();
                 group.scheduler.update(|scheduler| scheduler.withdraw(shard.term(), key, turn, &withdrawn));
             }

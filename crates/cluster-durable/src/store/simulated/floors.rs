@@ -2,7 +2,8 @@
 //!
 //! A commit takes effect at one instant here, and the clock never steps. So no lock is needed, and the horizon follows the clock.
 
-use crate::planted::Bug;
+use cluster_sites::planted;
+
 use crate::store::{Floor, Scan};
 
 /// How far the horizon trails the clock.
@@ -19,7 +20,7 @@ const fn horizon(clock_us: u64) -> u64 {
 
 impl Floors {
     pub(super) fn handle_insert(&mut self, due: u64, clock_us: u64) {
-        if due < horizon(clock_us) && !Bug::KeepsFloorAfterLateCommit.is_planted() {
+        if due < horizon(clock_us) && !planted!(KeepsFloorAfterLateCommit) {
             // It follows the clock, so that a restored backup does not reach an epoch for the second time.
             self.epoch = clock_us.max(self.epoch + 1);
         }

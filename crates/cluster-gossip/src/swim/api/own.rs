@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use cluster_failure::LocalHealth;
+use cluster_sites::planted;
 use cluster_types::{Claim, Incarnation, Instant, Life, Metadata};
 
 use crate::broadcast::Rank;
-use crate::planted::Bug;
 use crate::swim::Swim;
 use crate::swim::known::clocks::ClockOffset;
 use crate::swim::members::adopting::ZONE_KEY;
@@ -43,7 +43,7 @@ impl Swim {
     pub fn set_metadata(&mut self, now: Instant, metadata: Metadata) {
         self.shared.plan.insert(now, &self.shared.own.node, metadata.value(ZONE_KEY).unwrap_or_default());
         self.shared.own_metadata = metadata;
-        if self.shared.has_bug(Bug::MetadataNotTold) {
+        if planted!(MetadataNotTold) {
             return self.shared.publish_own();
         }
         self.shared.own.meta_version += 1;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_sites::sometimes;
 use cluster_types::{EventKind, Instant};
 
-use crate::planted::Bug;
 use crate::sites;
 use crate::swim::Swim;
 use crate::swim::known::suspicion::Helpers;
@@ -96,7 +96,7 @@ impl Swim {
     /// the silence that this node has counted becomes that much shorter, also in its own accusations. A node that is
     /// stopped again and again still reaches a verdict.
     pub fn handle_gap(&mut self, now: Instant, gap: Duration) {
-        if self.shared.has_bug(Bug::WakingAccuses) {
+        if planted!(WakingAccuses) {
             for node in &self.shared.plan.neighbours() {
                 self.verdicts().accuse(now, node, now - gap, Helpers::default());
             }

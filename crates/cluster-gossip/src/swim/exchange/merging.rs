@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Incarnation, Instant, Member, NodeId, State};
 
 use super::Exchange;
-use crate::planted::Bug;
 use crate::sites;
 use crate::swim::known::records::Arrival;
 use crate::swim::known::unproven::is_same_process;
@@ -75,8 +75,7 @@ impl Exchange<'_> {
         self.verdicts().reconcile_unshared(now, &claim, arrival);
         let known = self.shared.view.get(&claim.node).map(|known| Arc::clone(&known.member));
         let claim = self.shared.records(now).share_facts(claim, known.as_deref());
-        let claim =
-            if known.is_none() && self.shared.has_bug(Bug::WrongAddress) { with_wrong_port(claim) } else { claim };
+        let claim = if known.is_none() && planted!(WrongAddress) { with_wrong_port(claim) } else { claim };
         // A member that still takes part here must first be declared gone.
         let takes_part = known.as_deref().is_some_and(|known| known.state().keeps_its_place());
         if gone_for >= retention(&self.shared.config, claim.state) && !takes_part {
@@ -99,8 +98,7 @@ impl Exchange<'_> {
         let wins = known.as_ref().is_none_or(|known| claim.supersedes(&known.claim));
         let withdraws = !wins && is_proven && self.shared.records(now).overrides_unconfirmed(&claim);
         let wins = wins || withdraws;
-        let wins =
-            wins || (self.shared.has_bug(Bug::AcceptEqualIncarnation) && is_equally_recent(&claim, known.as_deref()));
+        let wins = wins || (planted!(AcceptEqualIncarnation) && is_equally_recent(&claim, known.as_deref()));
         sometimes!(sites::OLD_NEWS, !wins);
         if wins {
             self.shared.isolation.clear_unshared(&node);
@@ -145,7 +143,7 @@ impl Exchange<'_> {
         let of_this_incarnation = (incoming.life, incoming.incarnation) == (life, incarnation);
         if incoming.state == State::Suspect && state == State::Suspect && of_this_incarnation {
             if let Some(vote) = vote {
-                if known.is_none() && !self.shared.has_bug(Bug::NewcomerPutsOff) {
+                if known.is_none() && !planted!(NewcomerPutsOff) {
                     self.shared.view.date_new_suspect(&node, now - vote.age - vote.silence);
                 }
                 self.verdicts().handle_vote(now, &node, (vote, proof), from);

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use cluster_sites::planted;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Claim, Evidence, Instant, Member, Metadata, NodeId, State};
 
 use super::Members;
 use crate::broadcast::Rank;
-use crate::planted::Bug;
 use crate::registry::Statement;
 use crate::sites;
 use crate::swim::dissemination::pace::Urgency;
@@ -141,7 +141,7 @@ impl Members<'_> {
     fn replan(&mut self, now: Instant, node: &NodeId, state: State, zone: &str) {
         self.shared.plan.set_impaired(now, node, state == State::Suspect && !self.shared.isolation.is_unshared(node));
         if state.is_live() {
-            if !(self.shared.has_bug(Bug::RingMissesMember) && node.as_str().ends_with(['0', '2', '4', '6', '8'])) {
+            if !(planted!(RingMissesMember) && node.as_str().ends_with(['0', '2', '4', '6', '8'])) {
                 self.shared.plan.insert(now, node, zone);
             }
         } else {
@@ -202,7 +202,7 @@ impl Members<'_> {
     /// Whether the news of a change can wait for the tick.
     fn urgency_of(&self, before: Option<State>, after: State) -> Urgency {
         match (before, after) {
-            (_, State::Away | State::Left) if self.shared.has_bug(Bug::StarvedLeave) => Urgency::NextTick,
+            (_, State::Away | State::Left) if planted!(StarvedLeave) => Urgency::NextTick,
             (_, State::Away | State::Left) => Urgency::AllLinks,
             (_, State::Failed)
             | (None | Some(State::Suspect | State::Away | State::Failed | State::Left), State::Alive) => {

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_sites::reachable;
 use cluster_types::{Accusation, Claim, Evidence, Instant, NodeId, State};
 
 use super::Members;
 use crate::broadcast::Rank;
-use crate::planted::Bug;
 use crate::sites;
 use crate::swim::known::leave::Leave;
 use crate::wire::DatagramKind;
@@ -38,7 +38,7 @@ impl Members<'_> {
         let to_tell = self.shared.links.peers().map(|peer| &peer.node).filter(|node| self.may_be_member(node));
         self.shared.leaving = Some(Leave::new(now, to_tell.cloned().collect()));
         self.shared.publish_own();
-        if !self.shared.has_bug(Bug::StarvedLeave) {
+        if !planted!(StarvedLeave) {
             self.gossip().queue_own_claim(Rank::Leave);
         }
         self.resend_leave(now);
@@ -60,7 +60,7 @@ impl Members<'_> {
 
     pub(crate) fn resend_leave(&mut self, now: Instant) {
         let due = self.shared.leaving.as_mut().map(|leave| leave.take_due(now)).unwrap_or_default();
-        if self.shared.has_bug(Bug::StarvedLeave) {
+        if planted!(StarvedLeave) {
             return;
         }
         let incarnation = self.shared.own.incarnation.get();

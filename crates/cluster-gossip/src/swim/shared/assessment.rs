@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cluster_failure::{Case, VoteRule};
+use cluster_sites::planted;
 use cluster_types::{Accusation, Claim, Evidence, Finding, Instant, NodeId};
 
 use crate::config::SwimConfig;
 use crate::plan::ProbePlan;
-use crate::planted::Bug;
 use crate::swim::known::isolation::Isolation;
 use crate::swim::known::links::Links;
 use crate::swim::known::suspicion::{NO_SUSPICION, Source, Suspicion, VoteRecord};
@@ -116,7 +116,7 @@ impl<'a> Assessment<'a> {
         let (_, first) = *reports.first()?;
         let may_vote = |node: &&NodeId| self.suspicion.ended.contains_key(*node) || !self.has_seen_end_of(node);
         let observers: Vec<_> = self.observers().iter().filter(may_vote).collect();
-        if observers.len() == 1 || self.judge.config.has(Bug::OneKernelConvicts) {
+        if observers.len() == 1 || planted!(OneKernelConvicts) {
             return Some(vec![first]);
         }
         let hosts: BTreeSet<IpAddr> = observers.iter().filter_map(|node| self.host_of(node)).collect();
@@ -219,10 +219,9 @@ impl<'a> Assessment<'a> {
     /// be the one at fault: as in Lifeguard, each point of its local health score adds the whole wait once more.
     fn deadline(&self, case: &Case) -> Instant {
         let config = self.judge.config;
-        let budget =
-            if config.has(Bug::OneVoteConvicts) { config.budget.with_votes(VoteRule::One) } else { config.budget };
+        let budget = if planted!(OneVoteConvicts) { config.budget.with_votes(VoteRule::One) } else { config.budget };
         let doubt = if budget.has_votes(case) { 0 } else { u32::from(self.judge.health) };
-        let early = Duration::from_secs(if config.has(Bug::VerdictBeforeP) { 2 } else { 0 });
+        let early = Duration::from_secs(if planted!(VerdictBeforeP) { 2 } else { 0 });
         let refutable_until = self.suspicion.began.map_or(Instant::ORIGIN, |began| began + self.pause_budget() / 2);
         let caught_up_at = self.judge.isolation.caught_up_at();
         (budget.deadline(case) + self.pause_budget() * 6 * doubt - early).max(refutable_until).max(caught_up_at)

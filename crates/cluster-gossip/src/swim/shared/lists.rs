@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_types::{Claim, Metadata, NodeId, State};
 
 use crate::config::SwimConfig;
 use crate::digest::{Digest, bucket_of};
-use crate::planted::Bug;
 use crate::seal::announced_state;
 use crate::swim::known::records::Records;
 use crate::swim::known::unproven::UnprovenMembers;
@@ -85,7 +85,7 @@ impl Lists<'_> {
         for claim in isolation.unshared().filter_map(|node| view.claim(node)) {
             digest.subtract(claim);
         }
-        if self.config.has(Bug::RootsNeverMatch) {
+        if planted!(RootsNeverMatch) {
             digest.add(own);
         }
         digest

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_failure::{Electorate, STANDING_MARGIN};
+use cluster_sites::planted;
 use cluster_types::{Claim, Instant, Member, NodeId, State};
 
 use super::newcomers::{EarlierMembers, Newcomers, Welcome};
 use crate::config::SwimConfig;
-use crate::planted::Bug;
 use crate::swim::known::links::Links;
 use crate::swim::known::view::View;
 
@@ -342,7 +342,7 @@ impl QuorumTracker {
 
     /// The evidence for this node. Only answers to pings sent since `counts_since` count.
     fn electorate(&self, context: &StandingContext<'_>, counts_since: Instant) -> Electorate {
-        let StandingContext { now, config, view, ref observers, is_deaf, .. } = *context;
+        let StandingContext { now, view, ref observers, is_deaf, .. } = *context;
         // In a large cluster, the observers are only asked if `keep_standing` was called. Otherwise, what counts is how
         // many members are in doubt.
         let is_asked = self.next_check.is_some() || observers.len() >= view.live() || is_deaf;
@@ -350,7 +350,7 @@ impl QuorumTracker {
             let at = if is_asked { self.answered.get(node).copied() } else { Some(now) };
             at.filter(|at| *at >= counts_since).unwrap_or(Instant::ORIGIN)
         };
-        let missing = if config.has(Bug::ForgetsTheMissing) { 0 } else { self.missing.len() };
+        let missing = if planted!(ForgetsTheMissing) { 0 } else { self.missing.len() };
         Electorate {
             answered: observers.iter().map(answered).collect(),
             others: view.live(),

@@ -9,10 +9,9 @@
 //! | a member has failed, in the same life | any member, but it is believed only when the votes or a second member confirm it, or much later |
 //! | an unknown node has failed | two members, one that says so for long enough, or one that this node has just met and asked for its list |
 
+use cluster_sites::planted;
 use cluster_types::{Claim, NodeId, State};
 
-use crate::config::SwimConfig;
-use crate::planted::Bug;
 use crate::seal::{Checked, Seal, statement_of, statement_of_vote};
 use crate::swim::known::links::Links;
 use crate::swim::known::records::Records;
@@ -61,7 +60,6 @@ pub(crate) struct TrustContext<'a> {
     pub(crate) links: &'a Links,
     pub(crate) unproven: &'a UnprovenMembers,
     pub(crate) seal: &'a dyn Seal,
-    pub(crate) config: &'a SwimConfig,
 }
 
 impl TrustContext<'_> {
@@ -132,7 +130,7 @@ impl TrustContext<'_> {
             update.proof = None;
             return Belief::Accept;
         }
-        if claim.state.is_leave() && self.config.has(Bug::BelievesLeaves) {
+        if claim.state.is_leave() && planted!(BelievesLeaves) {
             return Belief::Accept;
         }
         match update.proof.as_ref().map(|proof| self.seal.check(&claim.node, &statement_of(claim), proof)) {
@@ -167,7 +165,7 @@ impl TrustContext<'_> {
             (update.vote, update.proof) = (None, None);
             return Belief::Accept;
         }
-        if self.config.has(Bug::BelievesVotes) {
+        if planted!(BelievesVotes) {
             return Belief::Accept;
         }
         match proof.as_ref().map(|proof| self.seal.check(&vote.accuser, &statement_of_vote(claim, vote), proof)) {

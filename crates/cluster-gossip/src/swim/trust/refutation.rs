@@ -7,12 +7,12 @@
 
 use std::net::SocketAddr;
 
+use cluster_sites::planted;
 use cluster_sites::{always, reachable};
 use cluster_types::{Claim, EventKind, Incarnation, Instant, Life, NodeId, State};
 
 use super::Trust;
 use super::rivals::Search;
-use crate::planted::Bug;
 use crate::sites;
 use crate::swim::output::Output;
 
@@ -22,7 +22,7 @@ impl Trust<'_> {
         if self.shared.leaving.is_some() || self.state.rivals.is_lost() {
             return;
         }
-        let is_accused = heard.state != State::Alive && !self.shared.has_bug(Bug::RefutesOnce);
+        let is_accused = heard.state != State::Alive && !planted!(RefutesOnce);
         if is_accused {
             // While nobody heard this node, nobody could correct its verdicts.
             self.shared.timers.sync_soon(now, &mut self.shared.draws);
@@ -59,7 +59,7 @@ impl Trust<'_> {
     }
 
     fn hear_rival(&mut self, now: Instant, heard: &Claim) {
-        if self.shared.has_bug(Bug::NameLostUnseen) && heard.life < self.shared.own.life {
+        if planted!(NameLostUnseen) && heard.life < self.shared.own.life {
             return self.lose_name_to(heard.addr);
         }
         self.find_rival(now, heard.addr, false);
@@ -109,7 +109,7 @@ impl Trust<'_> {
 
     /// Raises this node's incarnation above the one that was heard, and tells all members.
     fn refute(&mut self, now: Instant, heard: Incarnation) {
-        if self.shared.has_bug(Bug::SkipRefutation) {
+        if planted!(SkipRefutation) {
             return;
         }
         self.shared.own.incarnation = heard.next();

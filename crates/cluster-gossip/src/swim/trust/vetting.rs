@@ -29,7 +29,6 @@ impl Trust<'_> {
             links: &self.shared.links,
             unproven: &self.shared.unproven,
             seal: &*self.shared.seal,
-            config: &self.shared.config,
         };
         let belief = context.believe(&mut entry);
         let claim = &entry.update.claim;

@@ -10,10 +10,10 @@
 use std::time::Duration;
 
 use cluster_failure::{LifelineEnd, PortProbe};
+use cluster_sites::planted;
 use cluster_types::{Finding, Instant, Life, NodeId, State};
 
 use super::Verdicts;
-use crate::planted::Bug;
 use crate::swim::known::suspicion::Helpers;
 use crate::swim::probe::round::Cause;
 
@@ -25,7 +25,7 @@ impl Verdicts<'_> {
         // The kernel's answer counts once the ping could have been answered.
         let rtt = self.shared.view.contact(node).and_then(|contact| contact.rtt.shortest()).unwrap_or(rtt);
         self.check_exit(now, node, (self.shared.config.death_grace / 2).max(rtt.saturating_mul(2)));
-        let end_convicts = self.shared.has_bug(Bug::EndConvicts);
+        let end_convicts = planted!(EndConvicts);
         if let Some(check) = self.shared.exits.check_of(node) {
             check.handle_end(now, end);
             if end_convicts {

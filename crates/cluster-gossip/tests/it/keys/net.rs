@@ -96,7 +96,6 @@ pub(crate) struct Net {
     pub(crate) sent: (usize, usize),
     /// What each reader was shown of a member, in order. The caller empties it.
     pub(crate) shown: Vec<(usize, NodeId, Option<MemberKeys>)>,
-    prepare: Box<dyn Fn(Replica) -> Replica>,
     queue: BTreeMap<(Instant, u64), (usize, Life, Event)>,
     queued: u64,
     draws: Draws,
@@ -104,7 +103,7 @@ pub(crate) struct Net {
 
 impl Net {
     /// Nodes that know of no members and have no links.
-    pub(crate) fn new(count: usize, seed: u64, prepare: impl Fn(Replica) -> Replica + 'static) -> Self {
+    pub(crate) fn new(count: usize, seed: u64) -> Self {
         let mut net = Self {
             now: Instant::START,
             names: (0..count).map(|i| format!("n{i}").parse().unwrap()).collect(),
@@ -114,7 +113,6 @@ impl Net {
             tamper: Box::new(|_, bytes| bytes),
             sent: (0, 0),
             shown: Vec::new(),
-            prepare: Box::new(prepare),
             queue: BTreeMap::new(),
             queued: 0,
             draws: Seed::new(seed).stream(),
@@ -124,7 +122,7 @@ impl Net {
     }
 
     pub(crate) fn process(&self, i: usize, life: Life) -> Node {
-        let replica = (self.prepare)(Replica::new(self.names[i].clone(), Hashes::of(&self.names[i]), hash));
+        let replica = Replica::new(self.names[i].clone(), Hashes::of(&self.names[i]), hash);
         Node { life, replica, writer: Writer::new(life), table: KeyTable::default(), timer: None }
     }
 

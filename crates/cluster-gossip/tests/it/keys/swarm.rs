@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_gossip::keys::{Cursor, Item, KeyBatch, MemberKeys, Message, Offer, Part, Replica};
+use cluster_gossip::keys::{Cursor, Item, KeyBatch, MemberKeys, Message, Offer, Part};
+use cluster_sites::internal::Bug;
 use cluster_types::seed::Draws;
 use cluster_types::{Life, NodeId, Seed};
 use proptest::prelude::*;
@@ -185,9 +186,9 @@ impl Run {
     }
 }
 
-fn play(seed: u64, acts: &[Act], prepare: impl Fn(Replica) -> Replica + 'static) -> Result<(), String> {
+fn play(seed: u64, acts: &[Act]) -> Result<(), String> {
     let (truth, latest, watch) = (BTreeMap::new(), BTreeMap::new(), (Cursor::new("a/"), BTreeMap::new()));
-    let mut run = Run { net: Net::new(NODES, seed, prepare), reach: 1 + seed as usize % 3 % 2, truth, latest, watch };
+    let mut run = Run { net: Net::new(NODES, seed), reach: 1 + seed as usize % 3 % 2, truth, latest, watch };
     if !seed.is_multiple_of(4) {
         run.net.tamper = liar(Seed::new(seed).derive("liar", 0).stream());
     }
@@ -224,7 +225,7 @@ fn swarm(seed: u64) -> Vec<Act> {
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn readers_converge_on_whole_batches_and_never_go_back_in_a_swarm() {
     for seed in 0..std::env::var("KEYS_SEEDS").map_or(24, |seeds| seeds.parse().expect("a number")) {
-        assert_eq!(play(seed, &swarm(seed), |replica| replica), Ok(()), "seed {seed}");
+        assert_eq!(play(seed, &swarm(seed)), Ok(()), "seed {seed}");
     }
 }
 
@@ -233,23 +234,22 @@ proptest! {
 
     #[test]
     fn readers_converge_after_any_acts(seed: u64, acts in prop::collection::vec((0..KINDS, 0..NODES, 0..NODES, any::<u64>()), 0..40)) {
-        prop_assert_eq!(play(seed, &acts, |replica| replica), Ok(()));
+        prop_assert_eq!(play(seed, &acts), Ok(()));
     }
 }
 
-#[cfg(feature = "planted")]
 #[test]
 #[cfg_attr(not(long_tests), ignore = "long")]
 fn each_planted_bug_of_keys_is_found() {
-    use cluster_gossip::keys::planted::Bug;
-    for &bug in Bug::ALL {
+    for &bug in Bug::KEYS {
+        let _planted = bug.plant();
         let symptom = match bug {
             Bug::BelievesForwarders => "never written",
             Bug::AcceptsOlder | Bug::ForgetsFloor => "went back",
             Bug::KeepsTheDead => "outlived",
             _ => "diverged",
         };
-        let finds = |seed| play(seed, &swarm(seed), move |replica| replica.with_bug(Some(bug))).err();
+        let finds = |seed| play(seed, &swarm(seed)).err();
         assert!((0..100).filter_map(finds).any(|finding| finding.starts_with(symptom)), "{bug:?}");
     }
 }

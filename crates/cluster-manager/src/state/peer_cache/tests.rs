@@ -40,7 +40,8 @@ impl Fixture {
             if Instant::now() < has_room_at { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
         });
 
-        let (file, names) = ((Some("state".into()), None), ("c".parse().unwrap(), own, ([127, 0, 0, 1], 1).into()));
+        let file = Some("state".into());
+        let names = ("c".parse().unwrap(), own, ([127, 0, 0, 1], 1).into());
         let spawner = RuntimeSpawner::current();
         let cache = PeerCache::start(file, Arc::new(storage), names, 100 * RETRY_MAX, registry, &spawner).unwrap();
         Self { _cache: cache, events, members, writes }

@@ -15,6 +15,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_types::{Instant, NodeId};
 
 use super::host::{Host, HostId, LinkState, Listing};
@@ -24,7 +25,6 @@ use super::{HostTable, Output};
 use crate::client::config::{AVOID_MAX, Policy, Rules};
 use crate::client::need::Need;
 use crate::message::Channel;
-use crate::planted::Bug;
 
 /// How long a call waits for a dial or a look-up if it could use another host's link. It also waits for at most a
 /// quarter of the time until its deadline.
@@ -206,7 +206,7 @@ impl HostTable {
                 host.forget_old_dial_error(now);
             }
         }
-        let waits_long = preferred.is_some() || self.rules.has(Bug::ClientAwaitsDeadHost);
+        let waits_long = preferred.is_some() || planted!(ClientAwaitsDeadHost);
         let time_left = time_left.unwrap_or(Duration::MAX);
         let short_wait = WAIT_MAX.min(time_left / 4);
         let awaits_look_up = has_begun_look_up && !has_look_up_failed && self.members.is_none();
@@ -288,7 +288,7 @@ impl HostTable {
         // A call that passes over a full host has had its turn. A second one would skew round robin.
         self.choices += u64::from(search.full.is_empty());
         let nth = |number: u64| best[(number % count) as usize];
-        if rank.is_avoided && self.rules.has(Bug::ClientLoadsOneHost) {
+        if rank.is_avoided && planted!(ClientLoadsOneHost) {
             return best.iter().copied().min_by_key(|index| hosts[*index].health.avoided_for(now));
         }
         if count == 1 || self.rules.policy == Policy::RoundRobin {

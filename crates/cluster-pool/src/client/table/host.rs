@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::{Backoff, BackoffConfig};
+use cluster_sites::planted;
 use cluster_transport::transport::ConnectError;
 use cluster_types::{Instant, Life, NodeId, Seed};
 
@@ -20,7 +21,6 @@ use crate::client::health::Health;
 use crate::client::outlier::ErrorRate;
 use crate::client::report::{AvoidReason, HostHealth};
 use crate::message::Channel;
-use crate::planted::Bug;
 use crate::pool::{DialError, PoolError};
 
 /// The longest pause between two dials of a host for calls that have no other.
@@ -261,7 +261,7 @@ impl Host {
                 self.dial_error = None;
                 self.last_used = now;
             }
-            Err(_) if rules.has(Bug::ClientAwaitsDeadHost) => self.link = LinkState::Idle,
+            Err(_) if planted!(ClientAwaitsDeadHost) => self.link = LinkState::Idle,
             Err(error) => {
                 self.dial_error = Some(error);
                 self.link = if self.is_unreachable() { LinkState::Down } else { LinkState::Idle };
@@ -275,7 +275,7 @@ impl Host {
     /// A link that was unused for the pool's idle timeout is not missed. Any other is to be replaced.
     pub(super) fn handle_link_end(&mut self, now: Instant, rules: &Rules) {
         if self.link == LinkState::Connected {
-            let was_idle = now.since(self.last_used) >= rules.idle_timeout || rules.has(Bug::ClientAwaitsDeadHost);
+            let was_idle = now.since(self.last_used) >= rules.idle_timeout || planted!(ClientAwaitsDeadHost);
             self.link = if was_idle { LinkState::Idle } else { LinkState::Down };
         }
     }

@@ -1,12 +1,12 @@
 //! The beginning and the end of a call, and what its outcome says about its own host and about the others.
 
+use cluster_sites::planted;
 use cluster_types::{Instant, Life};
 
 use super::HostTable;
 use super::host::{Host, HostId, LinkState};
 use crate::client::health::{CallOutcome, CallStart};
 use crate::message::Channel;
-use crate::planted::Bug;
 
 /// Why a call has gone to its host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl HostTable {
         });
         // After a fault of all hosts, the first to recover would get all the load, and fail again. So the others are
         // put on trial at once. That leaves their `avoid_reason()` as it is, so there is nothing for `change` to log.
-        if has_recovered == Some(true) && !had_healthy_host && !self.rules.has(Bug::ClientLoadsOneHost) {
+        if has_recovered == Some(true) && !had_healthy_host && !planted!(ClientLoadsOneHost) {
             self.hosts.iter_mut().for_each(|host| host.health.allow_trial(now));
         }
         match aim {
@@ -93,7 +93,7 @@ impl HostTable {
                 host.error_rate.note_success(now);
             }
         });
-        if is_error && !self.rules.has(Bug::ClientOverlooksPartialFaults) {
+        if is_error && !planted!(ClientOverlooksPartialFaults) {
             self.review_outliers(now, id);
         }
     }

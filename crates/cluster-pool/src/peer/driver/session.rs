@@ -19,6 +19,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use cluster_sites::planted;
 use cluster_transport::transport::{CloseCode, ConnectionError, stream_code};
 use tokio::time::Instant;
 
@@ -29,7 +30,6 @@ use crate::peer::config::LANE_LABELS;
 use crate::peer::lifecycle::PeerState;
 use crate::peer::queue::{QueuedMessage, Sent};
 use crate::peer::shared::Shared;
-use crate::planted::Bug;
 use crate::pool::Lease;
 use crate::sync::deadline::after;
 use crate::wire::frame::FrameError;
@@ -300,7 +300,7 @@ impl<'a> Session<'a> {
         for queued in writing.into_iter().rev() {
             cluster_sites::reachable!(crate::sites::PUT_BACK);
             let mut state = self.shared.state.lock();
-            if self.shared.pool.has(Bug::ReorderAfterReconnect) {
+            if planted!(ReorderAfterReconnect) {
                 state.queue.push_back(queued);
             } else {
                 state.queue.push_front(queued);

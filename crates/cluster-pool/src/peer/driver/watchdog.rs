@@ -15,10 +15,11 @@
 
 use std::convert::Infallible;
 
+use cluster_sites::planted;
+
 use crate::flow::read_budget::STALL_TIMEOUT;
 use crate::flow::stalls::{REPORT_AFTER, StallGuard, StallKind};
 use crate::peer::shared::Shared;
-use crate::planted::Bug;
 
 /// Reports the flows whose messages get no outcomes.
 pub(super) async fn watch_queue(shared: &Shared) -> Infallible {
@@ -48,7 +49,7 @@ pub(super) async fn watch_inbox(shared: &Shared) -> Infallible {
             let hold = || router.activity().stalls.hold(StallKind::IncomingMessages, node, channel, since);
             _stalled = (since.elapsed() >= REPORT_AFTER).then(hold);
             tokio::time::sleep(STALL_TIMEOUT).await;
-            if shared.pool.has(Bug::InboxWaitsForEver) {
+            if planted!(InboxWaitsForEver) {
                 continue;
             }
             // Each expired message must be settled in its `deliveries`, the log of outcomes that this node reports to

@@ -10,6 +10,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use cluster_sites::planted;
 use cluster_types::{Life, NodeId};
 use dashmap::DashMap;
 
@@ -46,20 +47,19 @@ pub(crate) struct Addresses(DashMap<SocketAddr, Entry>);
 impl Addresses {
     /// Leases the link to the process that last answered at `addr`, or joins the dial in flight, or begins a new one.
     /// The entry stays locked meanwhile, so concurrent callers get the same dial. Fails if a new dial gets no permit.
-    /// `ignores_life` is a planted bug.
     pub(crate) fn lease_or_dial(
         &self,
         addr: SocketAddr,
         slots: &Slots,
         limits: &Limits,
         limit_counters: &LimitCounters,
-        ignores_life: bool,
     ) -> Result<AddressLookup, Full> {
         // This must come before the entry is locked, because `make_room` locks every shard. The count is a statistic.
         limit_counters.note_many(Limit::Addresses, self.make_room());
         let mut entry = self.0.entry(addr).or_default();
         if let Some((node, life)) = &entry.process
-            && let Some(lease) = slots.lease(node).filter(|lease| lease.life() == *life || ignores_life)
+            && let Some(lease) =
+                slots.lease(node).filter(|lease| lease.life() == *life || planted!(ClientTrustsFormerAddress))
         {
             return Ok(AddressLookup::Linked(lease));
         }
@@ -107,7 +107,7 @@ mod tests {
         let max = crate::pool::table::permits::Max { total: 8, per_peer: 8, per_client: 8, bulk_per_peer: 8 };
         let limits = Limits::new(max);
         let addr = |n: usize| SocketAddr::from(([10, 0, 0, 1], 1_000 + n as u16));
-        let wanted = |n| addresses.lease_or_dial(addr(n), &slots, &limits, &limit_counters, false);
+        let wanted = |n| addresses.lease_or_dial(addr(n), &slots, &limits, &limit_counters);
         let count = || limit_counters.read(0, Default::default()).addresses;
         // Two are being dialled: they are not forgotten.
         let dials: Vec<AddressLookup> = (0..2).map(|n| wanted(n).unwrap()).collect();

@@ -16,11 +16,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_transport::transport::{CloseCode, ConnectError, Connection, LinkClass, Silence};
 
 use super::install::install;
 use crate::link::Link;
-use crate::planted::Bug;
 use crate::pool::error::DialError;
 use crate::pool::event::{DialTarget, PoolEvent};
 use crate::pool::lease::Lease;
@@ -55,7 +55,7 @@ pub(crate) async fn run(
         }
     };
     if let (Some(waiters), Some(node)) = (waiters, &target.node) {
-        let leaks = outcome.is_err() && shared.config.has(Bug::PermitLeak);
+        let leaks = outcome.is_err() && planted!(PermitLeak);
         shared.slots(class).end_dial(node, &waiters.0, leaks);
         waiters.0.resolve(outcome.map(Lease::new));
     } else {

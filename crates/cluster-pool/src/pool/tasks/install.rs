@@ -11,11 +11,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_sites::planted;
 use cluster_transport::transport::{CloseCode, LinkClass};
 
 use super::link_task;
 use crate::link::Link;
-use crate::planted::Bug;
 use crate::pool::event::PoolEvent;
 use crate::pool::shared::Shared;
 use crate::pool::table::slots::{Installed, SlotReservation};
@@ -103,11 +103,11 @@ const LOSER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Lets a replaced link finish its streams. For a data link, this returns at once, and the link's own task drains and
 /// closes it. A control link is closed before this returns.
 pub(crate) async fn retire(shared: Arc<Shared>, loser: Link, code: CloseCode) {
-    if shared.config.has(Bug::KeepLoser) {
+    if planted!(KeepLoser) {
         return;
     }
     loser.wind_down(code);
-    if shared.config.has(Bug::DropLoserStreams) {
+    if planted!(DropLoserStreams) {
         return loser.close(code);
     }
     // A control link has no drain protocol, so it is closed here, after a grace period.

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_sites::buggify;
+use cluster_sites::planted;
 use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
 
 use super::drain;
@@ -23,7 +24,6 @@ use super::heartbeat::{self, Heartbeat};
 use super::maintenance::stand_in;
 use super::streams::accept_streams;
 use crate::link::Link;
-use crate::planted::Bug;
 use crate::pool::event::PoolEvent;
 use crate::pool::limit_counters::Limit;
 use crate::pool::shared::Shared;
@@ -105,7 +105,7 @@ async fn run_link(running: Running) {
     }
     // Counted before the link is removed: otherwise its numbers would be missing in between.
     shared.note_end(&link);
-    let was_current = shared.slots(link.class()).remove(&link, shared.config.has(Bug::EndHitsSuccessor));
+    let was_current = shared.slots(link.class()).remove(&link, planted!(EndHitsSuccessor));
     tracing::debug!(?link, reason = %ended, "link ended");
     if let ConnectionError::Transport { detail } = &ended {
         tracing::warn!(peer = %link.node(), error = %detail, "a link has ended with an error of QUIC, and the calls on it have failed");

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use cluster_pool::planted::Bug;
 use cluster_pool::{
     Channel, LinkClass, Message, Outcome, Peer, PeerConfig, PeerEvent, PeerEvents, Router, Serving, message_fn,
 };
+use cluster_sites::internal::Bug;
 use outside_tools::sized;
 use shuttle::future::spawn;
 
@@ -96,11 +96,11 @@ fn judge(heard: &[(u8, u8)], told: &[Scrape]) {
 
 /// Two senders, links that are closed by the other side, a dial from there, an owner that reconnects and, if `closes`,
 /// one that closes the peer.
-async fn a_peer_in_trouble(stage: Stage, closes: bool, bug: Option<Bug>) {
+async fn a_peer_in_trouble(stage: Stage, closes: bool) {
     let (router, heard) = listener();
     let serving = Serving { streams: Arc::new(router), ..Serving::default() };
-    let a = Arc::new(stage.node(0, Stage::config(bug), Serving::default()));
-    let b: Arc<Node> = Arc::new(stage.node(1, Stage::config(bug), serving));
+    let a = Arc::new(stage.node(0, Stage::config(), Serving::default()));
+    let b: Arc<Node> = Arc::new(stage.node(1, Stage::config(), serving));
     let own = Router::new();
     let (peer, driver) = Peer::new(&a.pool, &own, b.name.clone(), b.addr, PeerConfig::default()).unwrap();
     let following = spawn(follow(peer.events()));
@@ -145,16 +145,16 @@ async fn a_peer_in_trouble(stage: Stage, closes: bool, bug: Option<Bug>) {
 
 #[test]
 fn a_peer_loses_doubles_and_reorders_nothing_in_any_order() {
-    in_any_order(sized(100, 400), |stage| a_peer_in_trouble(stage, false, None));
+    in_any_order(sized(100, 400), |stage| a_peer_in_trouble(stage, false));
 }
 
 #[test]
 fn a_peer_that_is_closed_while_it_connects_ends_everything_in_any_order() {
-    in_any_order(sized(100, 400), |stage| a_peer_in_trouble(stage, true, None));
+    in_any_order(sized(100, 400), |stage| a_peer_in_trouble(stage, true));
 }
 
 #[test]
 fn a_message_that_is_put_back_in_the_wrong_place_shows_in_some_order() {
-    let bug = Some(Bug::ReorderAfterReconnect);
-    assert!(fails_in_some_order(800, move |stage| a_peer_in_trouble(stage, false, bug)));
+    let _planted = Bug::ReorderAfterReconnect.plant();
+    assert!(fails_in_some_order(800, |stage| a_peer_in_trouble(stage, false)));
 }

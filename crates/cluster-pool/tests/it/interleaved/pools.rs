@@ -5,8 +5,8 @@ use std::task::Poll;
 
 use async_trait::async_trait;
 use cluster_pool::link::LinkStream;
-use cluster_pool::planted::Bug;
 use cluster_pool::{CloseCode, DialError, Link, LinkClass, PoolError, Serving, StreamServer};
+use cluster_sites::internal::Bug;
 use cluster_types::NodeId;
 use outside_tools::{first_of, sized};
 use shuttle::future::spawn;
@@ -56,10 +56,9 @@ async fn watch(node: Arc<Node>) {
 /// Everything that can change the totals of a pool happens at once: calls for one peer and for several, a call that is
 /// dropped, a call for a peer that does not exist, a dial from the other side, a link that dies, and evictions, because
 /// there are fewer places than peers.
-async fn everything_at_once(stage: Stage, bug: Option<Bug>) {
-    let config = || Stage::config(bug);
-    let a = Arc::new(stage.node(0, config().with_max_total(PLACES), Serving::default()));
-    let [b, c] = [1, 2].map(|number| Arc::new(stage.node(number, config(), Serving::default())));
+async fn everything_at_once(stage: Stage) {
+    let a = Arc::new(stage.node(0, Stage::config().with_max_total(PLACES), Serving::default()));
+    let [b, c] = [1, 2].map(|number| Arc::new(stage.node(number, Stage::config(), Serving::default())));
     let (nobody, nowhere): (NodeId, _) = ("nobody".parse().unwrap(), "127.0.0.1:9999".parse().unwrap());
     let mut tasks = vec![
         spawn(call_and_go(Arc::clone(&a), Arc::clone(&b))),
@@ -97,14 +96,15 @@ async fn everything_at_once(stage: Stage, bug: Option<Bug>) {
 
 #[test]
 fn totals_of_links_and_dials_are_right_in_any_order() {
-    in_any_order(sized(100, 400), |stage| everything_at_once(stage, None));
+    in_any_order(sized(100, 400), everything_at_once);
 }
 
 /// The same steps with a planted bug: it shows in some order.
 #[test]
 fn mistakes_with_links_show_in_some_order() {
     for bug in first_of(1, [Bug::CallerCancelsDial, Bug::PermitLeak, Bug::EndHitsSuccessor, Bug::KeepLoser]) {
-        assert!(fails_in_some_order(600, move |stage| everything_at_once(stage, Some(bug))), "{bug:?} never shows");
+        let _planted = bug.plant();
+        assert!(fails_in_some_order(600, everything_at_once), "{bug:?} never shows");
     }
 }
 
@@ -131,7 +131,7 @@ impl StreamServer for Holds {
 /// Tasks wait for the end of a link in every possible way. Then one side closes it.
 async fn a_link_dies(stage: Stage, by_the_peer: bool) {
     let serving = || Serving { streams: Arc::new(Holds), ..Serving::default() };
-    let [a, b] = [0, 1].map(|number| Arc::new(stage.node(number, Stage::config(None), serving())));
+    let [a, b] = [0, 1].map(|number| Arc::new(stage.node(number, Stage::config(), serving())));
     let lease = a.pool.get_or_create(&b.name, b.addr).await.unwrap();
     until(|| b.pool.current(LinkClass::Data, &a.name).is_some()).await;
     let link = lease.link().clone();

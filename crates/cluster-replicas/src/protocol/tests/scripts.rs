@@ -1,6 +1,8 @@
 //! The rules whose loss random schedules are unlikely to show. Each script returns whether its rule has held.
 
 use cluster_manager::Life;
+use cluster_sites::internal::Bug;
+use cluster_sites::planted;
 
 use super::{first, name, ring, slot, with_bug};
 use crate::protocol::agreement::{Ballot, Proposal, Round, Step};
@@ -9,7 +11,6 @@ use crate::protocol::id::LayoutId;
 use crate::protocol::keeper::Keeper;
 use crate::protocol::layout::{Access, Layout, Phase};
 use crate::protocol::notice::Notices;
-use crate::protocol::planted::Bug;
 use crate::protocol::progress::{due_successor, obstacles};
 use crate::protocol::record::Record;
 
@@ -67,7 +68,7 @@ fn a_store_confirms_no_outdated_write_after_its_scan() {
         let stable = first(&[0, 1, 2]);
         let store = keeper(0, &stable);
         let unsaved = Keeper::new(store.record_with(Some(&stable.copying_to(ring(&[0, 1, 3])).unwrap())));
-        let has_scanned = if Bug::ScansBeforeEnforcing.is_planted() { &unsaved } else { &store }.due_copy().is_some();
+        let has_scanned = if planted!(ScansBeforeEnforcing) { &unsaved } else { &store }.due_copy().is_some();
         let fence = Fence::new(&stable, slot(0).disk, 0);
         !(has_scanned && store.check_before(fence).and(store.check_after(fence)).is_ok())
     };
@@ -153,7 +154,7 @@ fn a_restarted_proposer_does_not_share_a_ballot_with_its_predecessor() {
         let mut keepers = [0, 1, 2].map(|number| keeper(number, &base));
         let begin = |round, life, newcomer| {
             let value = base.copying_to(ring(&[0, 1, newcomer])).unwrap();
-            let life = Life::from_raw(if Bug::BallotLacksLife.is_planted() { 0 } else { life });
+            let life = Life::from_raw(if planted!(BallotLacksLife) { 0 } else { life });
             Round::new(Proposal { base: Some(base.clone()), value }, Ballot { round, node: name(9), life })
         };
         let decide = |mut round: Round, keepers: &mut [Keeper]| {

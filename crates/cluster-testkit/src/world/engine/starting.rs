@@ -70,10 +70,7 @@ impl EngineWorld {
         let swim = Swim::new(config, &cluster_name(), own, metadata, ORIGIN_UNIX_MS, seed, now);
         let seal = self.seal_of(&name);
         let swim = swim.with_seal(Arc::clone(&seal) as _);
-        let registry = SharedNodeRegistry::new(name.clone());
-        #[cfg(feature = "planted")]
-        let registry = registry.with_bug(self.config.swim.bug);
-        let registry = Some(registry);
+        let registry = Some(SharedNodeRegistry::new(name.clone()));
         let began = self.trace.len();
         let number = self.numbers.give(&name);
         let mut node = Node::new((name, number), (Engine::over(swim, seed, now), seal), registry, now);

@@ -99,7 +99,6 @@ pub(super) async fn member(node: SimNode, setup: Setup) -> Result<(), Failure> {
         let mut settings = Settings::default();
         settings.cache_bytes = 100_000;
         settings.messages_at_once = setup.places;
-        settings.plant(setup.bug);
         keys.serve(Keys(node.shared()), Arc::new(pool), settings).await?;
     }
     node.expose(keys);

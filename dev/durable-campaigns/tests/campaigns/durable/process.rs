@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use campaign_support::world::{self, CALLS_PER_SECOND, Failure, S, TIMEOUT, with};
 use cluster_durable::store::{Arbiter, Tables};
-use cluster_durable::{Bug, Durable, DurableError, Entity, Settings, Turn};
+use cluster_durable::{Durable, DurableError, Entity, Settings, Turn};
 use cluster_manager::types::Seed;
 use cluster_manager::{Channel, HandlerError};
 use cluster_testkit::{SimNode, SimStore};
@@ -110,7 +110,7 @@ impl Entity for Accounts {
     }
 }
 
-pub(super) async fn member(node: SimNode, (arbiter, way): (Arbiter, Way), bug: Option<Bug>) -> Result<(), Failure> {
+pub(super) async fn member(node: SimNode, (arbiter, way): (Arbiter, Way)) -> Result<(), Failure> {
     let cluster =
         if arbiter == Arbiter::Store { node.start_alone(node.builder())? } else { world::start(&node).await? };
     let accounts = Durable::<Accounts>::new(&cluster, "accounts", SHARDS)?;
@@ -119,7 +119,6 @@ pub(super) async fn member(node: SimNode, (arbiter, way): (Arbiter, Way), bug: O
     let mut settings = Settings::default();
     settings.cache_bytes = [0, 1_000, 1_000_000][draws.below(3) as usize];
     settings.arbiter = Some(arbiter);
-    settings.plant(bug);
     node.expose(SimStore::clone(&store));
     let store = Connection::exposed(&node, store);
     // As a supervisor would restart the process.

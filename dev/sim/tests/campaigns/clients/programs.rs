@@ -4,7 +4,6 @@ use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
 use cluster_manager::follow_members;
-use cluster_pool::planted::Bug;
 use cluster_pool::{
     Channel, ConnectionConfig, ConnectionManager, Fate, HandlerError, ManagedConnection, Request, Revocations, Router,
     typed_request_fn,
@@ -70,14 +69,13 @@ async fn handle(ledger: Arc<Ledger>, worker: Arc<Semaphore>, server: usize, id: 
     Ok(server)
 }
 
-pub(super) async fn drive(machine: SimClient, bug: Option<Bug>) -> Ended {
+pub(super) async fn drive(machine: SimClient) -> Ended {
     let (ledger, client, hosts) = (machine.shared::<Ledger>(), machine.index(), machine.hosts());
     let drawn = ledger.plan.clients[client];
     let mut config = ConnectionConfig::new(drawn.follows_from.map_or(&hosts[..], |first| &hosts[first..=first]));
     config.policy = drawn.policy;
     config.deadline = drawn.deadline;
     config.retry_budget = drawn.budget;
-    config.pool.bug = bug;
     ledger.sleep_until(START).await;
     let manager = machine.connect(config).await?;
     if drawn.follows_from.is_some() {

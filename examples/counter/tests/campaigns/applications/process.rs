@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use campaign_support::world::{Failure, S};
 use cluster_manager::{Channel, Fate, HandlerError, Roster, TypedRequest};
-use cluster_shards::{Bug, Service, Shard, ShardError, Shards};
+use cluster_shards::{Service, Shard, ShardError, Shards};
 use cluster_testkit::world::name_of;
 use cluster_testkit::{SimNode, SimStore};
 use serde::{Deserialize, Serialize};
@@ -136,16 +136,13 @@ impl Service for Process {
     }
 }
 
-pub(super) async fn run(node: SimNode, bug: Option<Bug>) -> Result<(), Failure> {
+pub(super) async fn run(node: SimNode) -> Result<(), Failure> {
     let began = Instant::now();
     let ledger = node.shared::<Ledger>();
     let app = ledger.app;
     let roster = (node.index() < 3).then_some(Roster::new((0..3).map(name_of))?);
     let cluster = node.start(node.builder().configure(|config| config.roster = roster)).await?;
     let shards = Shards::new(&cluster, "accounts", app.shards)?;
-    if let Some(bug) = bug {
-        shards.plant(bug);
-    }
     let pool = ledger.store.pool(app.connections);
     let process = Process { node: node.clone(), shards: shards.clone(), ledger, pool };
     shards.serve(process.clone(), 1)?;

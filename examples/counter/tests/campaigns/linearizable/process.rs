@@ -7,7 +7,7 @@ use std::time::Duration;
 use campaign_support::history::History;
 use campaign_support::world::{CALLS_PER_SECOND, Failure, S, TIMEOUT, World, start, with};
 use cluster_manager::types::seed::Draws;
-use cluster_shards::{Bug, Shards};
+use cluster_shards::Shards;
 use cluster_testkit::SimNode;
 use counter::store::{Counts, Database, Store};
 use counter::{Add, Counters};
@@ -100,10 +100,9 @@ pub(super) fn set_weight(node: &SimNode, weight: u32) {
 }
 
 /// Every node serves, and calls at a fixed rate.
-pub(super) async fn member(node: SimNode, bug: Option<Bug>) -> Result<(), Failure> {
+pub(super) async fn member(node: SimNode) -> Result<(), Failure> {
     let cluster = start(&node).await?;
     let counters = Shards::new(&cluster, "counters", SHARDS)?;
-    bug.into_iter().for_each(|bug| counters.plant(bug));
     counters.serve(Counters(Connection { node: node.clone(), draws: node.rng("database").into() }), 1)?;
     node.expose(counters.clone());
     let mut draws = node.rng("calls");

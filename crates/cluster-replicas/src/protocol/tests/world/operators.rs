@@ -4,13 +4,13 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use cluster_manager::Life;
+use cluster_sites::planted;
 
 use super::{MACHINES, World, machine_of, pick};
 use crate::protocol::agreement::{Answer, Ballot, Motion, Proposal, Round, Step};
 use crate::protocol::change::{Candidate, Candidates, Change, FirstLayout, NewStore};
 use crate::protocol::id::LayoutId;
 use crate::protocol::layout::{Layout, Phase};
-use crate::protocol::planted::Bug;
 use crate::protocol::tests::name;
 
 /// Empty once the round has ended.
@@ -36,7 +36,7 @@ impl World {
                 let change = if self.is_faulty() { self.any_change(layout) } else { self.repair(layout) };
                 change.resolve(layout, &candidates).ok()
             }
-            Some(layout) if layout.phase() == Phase::Copying && !Bug::NeverAbandons.is_planted() => {
+            Some(layout) if layout.phase() == Phase::Copying && !planted!(NeverAbandons) => {
                 let is_stuck = layout.last_ring().stores().iter().any(|store| !self.exists(store.disk));
                 (is_stuck || self.mishap(self.odds.abandon)).then(|| layout.abandoned())
             }
@@ -97,7 +97,7 @@ impl World {
     pub(super) fn propose(&mut self, machine: usize, proposal: Proposal) {
         let process = self.process(machine);
         process.round += 1;
-        let life = Life::from_raw(if Bug::BallotLacksLife.is_planted() { 0 } else { process.life });
+        let life = Life::from_raw(if planted!(BallotLacksLife) { 0 } else { process.life });
         let ballot = Ballot { round: process.round, node: name(machine), life };
         self.send_motions(machine, &Rc::new(RefCell::new(Some(Round::new(proposal, ballot)))));
     }

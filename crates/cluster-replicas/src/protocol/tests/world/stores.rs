@@ -3,10 +3,11 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use cluster_sites::planted;
+
 use super::{KEYS, MACHINES, S, World, machine_of};
 use crate::protocol::fence::Fence;
 use crate::protocol::layout::Layout;
-use crate::protocol::planted::Bug;
 use crate::protocol::record::Record;
 use crate::protocol::tests::name;
 
@@ -62,7 +63,7 @@ impl World {
         let process = self.process(machine);
         let record = process.keeper.record_with(process.known.as_ref());
         if !process.is_saving && record != *process.keeper.saved() {
-            if Bug::UsesUnsavedLayout.is_planted() {
+            if planted!(UsesUnsavedLayout) {
                 return process.keeper.handle_saved(record);
             }
             self.save(machine, record, |_| {});
