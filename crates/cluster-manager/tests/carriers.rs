@@ -234,6 +234,27 @@ async fn a_transfer_leaves_a_carrier_that_begins_slowly_and_keeps_a_faster_one()
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_stream_leaves_a_carrier_that_begins_slowly_and_sends_nothing_twice() {
+    for (mbit_per_s, is_carried) in [(10, false), (100, true)] {
+        let net = TestNet::new();
+        let [a, b] = pair(&net).await;
+        let bandwidth = Bandwidth { bytes_per_s: mbit_per_s * 125_000, queue_bytes: MIB as u64 };
+        net.net().set_model(LinkModel { bandwidth: Some(bandwidth), ..short_path() });
+        echo_on(a.open_stream(b.node(), ECHO, 20 * S).await.unwrap(), 16 * MIB).await;
+        let stats = net.net().stats();
+        assert!(stats.carried_bytes > 0, "{stats:?}");
+        assert_eq!(stats.carried_bytes > stats.sent_bytes, is_carried, "{stats:?}");
+        // QUIC's headers and acknowledgements add about 3 %.
+        assert!(stats.carried_bytes + stats.sent_bytes < 32 * MIB as u64 * 104 / 100, "{stats:?}");
+
+        net.net().set_model(short_path());
+        sleep(61 * S).await;
+        echoes(&a, b.node(), [MIB; 4].into_iter()).await;
+        assert!(net.net().stats().carried_bytes > stats.carried_bytes + 4 * MIB as u64, "a later carrier is used");
+    }
+}
+
 #[test]
 fn a_run_with_carriers_repeats() {
     let simulation = Simulation::new(2).over(short_path()).seeds([1, 2]).system(|node| async move {

@@ -47,7 +47,6 @@ use sending::Sender;
 pub(super) use sending::{Route, Write};
 pub(in crate::quic) use socket::Tcp;
 pub use socket::{CarrierNetwork, CarrierSocket};
-use supervision::Verdict;
 
 /// A stream is carried once it writes so much between two polls of its connection.
 pub(super) const LARGE_LEN: usize = 16 << 10;
@@ -104,6 +103,8 @@ struct Control {
     pause: Duration,
     /// Since when large writes are counted, and their bytes.
     demand: (Instant, usize),
+    /// Large writes ask for no carrier before this time, because the last one was starved.
+    avoided_until: Instant,
     place: Option<Arc<dyn Spawner>>,
 }
 
@@ -150,6 +151,7 @@ impl Carrier {
             attempt: 0,
             pause: PAUSE_MIN,
             demand: (all.tasks.now(), 0),
+            avoided_until: all.tasks.now(),
             place: None,
         };
         Self {
@@ -175,7 +177,7 @@ impl Carrier {
 
     /// Whether large writes go over TCP now.
     pub(super) fn is_open(&self) -> bool {
-        self.sender.is_open()
+        self.sender.takes_writes()
     }
 
     /// Makes this the carrier of a large transfer, which is dialled at once.
@@ -237,6 +239,9 @@ impl Carrier {
             return;
         }
         let now = self.all.tasks.now();
+        if now < control.avoided_until {
+            return;
+        }
         if now > control.demand.0 + DEMAND_SPAN {
             control.demand = (now, 0);
         }
@@ -379,13 +384,7 @@ impl Carrier {
         tokio::select! {
             biased;
             failed = exchange => failed,
-            verdict = supervision::watch(self) => {
-                if verdict == Verdict::Starved {
-                    // Each further attempt would slow the transfer again.
-                    self.control.lock().pause = PAUSE_MAX;
-                }
-                Err(io::Error::other(verdict))
-            }
+            verdict = supervision::watch(self) => Err(io::Error::other(verdict)),
         }
     }
 

@@ -61,8 +61,10 @@ pub(super) struct Sender {
 /// The records that writers may still add to.
 #[derive(Debug, Default)]
 struct Queue {
-    /// Whether writes are taken.
+    /// Whether records go over TCP.
     is_open: bool,
+    /// Whether writes go to quinn although the carrier is open. The records that it has still go over TCP.
+    is_avoided: bool,
     is_transfer: bool,
     /// The streams that have records, queued or unacknowledged.
     streams: BTreeMap<u64, Outgoing>,
@@ -132,6 +134,10 @@ fn wake(waker: &mut Option<Waker>) {
 }
 
 impl Queue {
+    const fn takes_writes(&self) -> bool {
+        self.is_open && !self.is_avoided
+    }
+
     const fn batch_len(&self) -> usize {
         if self.is_transfer { TRANSFER_BATCH_LEN } else { BATCH_LEN }
     }
@@ -235,8 +241,12 @@ impl Sender {
         }
     }
 
-    pub(super) fn is_open(&self) -> bool {
-        self.queue.lock().is_open
+    pub(super) fn takes_writes(&self) -> bool {
+        self.queue.lock().takes_writes()
+    }
+
+    pub(super) fn set_avoided(&self, is_avoided: bool) {
+        self.queue.lock().is_avoided = is_avoided;
     }
 
     /// How many records have been sealed, and how many acknowledged.
@@ -254,14 +264,16 @@ impl Sender {
         let wire = &mut *self.wire.lock();
         wire.attempt = Some(attempt);
         wire.unsent_limit = 0;
+        self.set_avoided(false);
     }
 
     pub(super) fn route(&self, cx: &Context<'_>, write: Write<'_>) -> Poll<Route> {
         let queue = &mut *self.queue.lock();
         let is_full = queue.len >= queue.batch_len();
+        let takes_writes = queue.takes_writes();
         let last_len = match queue.streams.get_mut(&write.stream) {
             Some(outgoing) => {
-                if queue.is_open
+                if takes_writes
                     && let Some(last) = outgoing.queued.back_mut()
                     && let len @ 1.. = last.append(write.bytes, &self.buffers)
                 {
@@ -269,13 +281,13 @@ impl Sender {
                     return Poll::Ready(Route::Carried(len));
                 }
                 // Each stream may always queue one record, so that a busy one does not keep the others out.
-                if !queue.is_open || is_full && !outgoing.queued.is_empty() {
+                if !takes_writes || is_full && !outgoing.queued.is_empty() {
                     outgoing.writer = Some(cx.waker().clone());
                     return Poll::Pending;
                 }
                 outgoing.queued.back().map_or(outgoing.last_len, |last| last.buffer.len())
             }
-            None if queue.is_open && write.is_large => 0,
+            None if takes_writes && write.is_large => 0,
             None => return Poll::Ready(Route::Direct),
         };
         if is_full && queue.is_transfer {
