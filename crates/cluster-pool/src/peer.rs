@@ -229,6 +229,12 @@ impl Peer {
         }
     }
 
+    /// Whether it takes no more calls. Unlike [`state`](Self::state), this does not look into the pool.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.shared().state.lock().lifecycle.state() == PeerState::Closed
+    }
+
     /// Whether there is a live link to the peer.
     #[must_use]
     pub fn is_connected(&self) -> bool {

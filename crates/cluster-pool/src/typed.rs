@@ -350,22 +350,40 @@ where
     D: Future<Output = Result<P, HandlerError>> + Send + 'static,
 {
     request_fn(move |from: Context, body: Bytes| {
-        let handled = read(&body, from.request_checksum()).map(|request| handle(from.clone(), request));
-        async move {
-            let reply = match handled {
-                Ok(handling) => handling.await?,
-                Err(unreadable) => return Err(refusal(&unreadable)),
-            };
-            let (reply, checksum) = encode(encoding, &reply).map_err(|e| HandlerError::failed(e.to_string()))?;
-            from.note_reply_checksum(checksum);
-            Ok(reply)
-        }
+        let handling = read(&body, from.request_checksum()).map(|request| handle(from.clone(), request));
+        async move { encoded_reply(encoding, &from, handling).await.map(Bytes::from) }
     })
 }
 
-/// The untyped handler for a typed request.
+async fn encoded_reply<P: Serialize>(
+    encoding: Encoding,
+    from: &Context,
+    handling: Result<impl Future<Output = Result<P, HandlerError>>, TypedError>,
+) -> Result<Vec<u8>, HandlerError> {
+    let reply = handling.map_err(|unreadable| refusal(&unreadable))?.await?;
+    let encoded = encode_into(Vec::with_capacity(FIRST_CAPACITY), encoding, &reply);
+    let (reply, checksum) = encoded.map_err(|error| HandlerError::failed(error.to_string()))?;
+    from.note_reply_checksum(checksum);
+    Ok(reply)
+}
+
+/// Runs the handler of a typed request for a wrapper, which can add to the reply without a further allocation.
 #[doc(hidden)]
-pub fn answerer<R, F, D>(handle: F) -> Arc<dyn RequestHandler>
+pub fn answer_with<'a, R, F, D>(
+    handle: &F,
+    from: &'a Context,
+    body: Bytes,
+) -> impl Future<Output = Result<Vec<u8>, HandlerError>> + use<'a, R, F, D>
+where
+    R: TypedRequest,
+    F: Fn(Context, R) -> D,
+    D: Future<Output = Result<R::Reply, HandlerError>>,
+{
+    let request = decode_named(R::name(), R::ENCODING, &body, from.request_checksum());
+    encoded_reply(R::ENCODING, from, request.map(|request| handle(from.clone(), request)))
+}
+
+fn answerer<R, F, D>(handle: F) -> Arc<dyn RequestHandler>
 where
     R: TypedRequest,
     F: Fn(Context, R) -> D + Send + Sync + 'static,

@@ -11,7 +11,6 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use cluster_manager::pool::typed::answerer;
 use cluster_manager::{ChannelTaken, Cluster, Context, HandlerError, TypedRequest, WeakCluster};
 use futures_util::FutureExt;
 use tokio::sync::mpsc;
@@ -113,7 +112,7 @@ impl Store {
     {
         // A node that has ended gets no requests.
         let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
-        let handler = Fenced { state: Arc::clone(&self.state), inner: answerer(handle) };
+        let handler = Fenced::new(Arc::clone(&self.state), handle);
         cluster.router().on_request(R::CHANNEL, Arc::new(handler))
     }
 

@@ -3,12 +3,12 @@
 //! While the caller waits, its task drives all requests. Those that are left then become *stragglers*, each in a task
 //! that ends at the request's timeout.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use cluster_pool::{ConnectionManager, Reply, Request, Spawner, TypedRequest, in_words};
@@ -16,7 +16,7 @@ use cluster_types::NodeId;
 use cluster_types::sync::Mutex;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt};
-use tokio::sync::mpsc;
+use tokio::sync::oneshot;
 
 use super::traits::Messenger;
 use super::{Cluster, WeakCluster};
@@ -132,9 +132,12 @@ impl<T> fmt::Debug for NoQuorum<T> {
 /// end. Keep a hint for each error. Dropping this cancels no request.
 #[derive(Debug)]
 pub struct OtherOutcomes<T> {
-    ended: mpsc::Receiver<Outcome<T>>,
-    unreported: Vec<NodeId>,
+    ended: VecDeque<Outcome<T>>,
+    running: Vec<(NodeId, oneshot::Receiver<Result<T, MessageError>>)>,
 }
+
+/// No outcome is ever pinned.
+impl<T> Unpin for OtherOutcomes<T> {}
 
 impl<T> OtherOutcomes<T> {
     /// The next outcome; `None` after the last.
@@ -150,16 +153,18 @@ impl<T> Stream for OtherOutcomes<T> {
     type Item = (NodeId, Result<T, MessageError>);
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Some((node, outcome)) = ready!(self.ended.poll_recv(cx)) else {
-            // Their tasks have ended with their runtime.
-            return Poll::Ready(
-                self.unreported.pop().map(|node| (node.clone(), Err(MessageError::Abandoned { node }))),
-            );
-        };
-        if let Some(position) = self.unreported.iter().position(|other| *other == node) {
-            self.unreported.remove(position);
+        if let Some(outcome) = self.ended.pop_front() {
+            return Poll::Ready(Some(outcome));
         }
-        Poll::Ready(Some((node, outcome)))
+        for position in 0..self.running.len() {
+            if let Poll::Ready(reported) = self.running[position].1.poll_unpin(cx) {
+                let (node, _) = self.running.remove(position);
+                // Without a report, its task has ended with its runtime.
+                let outcome = reported.unwrap_or_else(|_| Err(MessageError::Abandoned { node: node.clone() }));
+                return Poll::Ready(Some((node, outcome)));
+            }
+        }
+        if self.running.is_empty() { Poll::Ready(None) } else { Poll::Pending }
     }
 }
 
@@ -280,24 +285,21 @@ impl QuorumCaller {
         std::future::poll_fn(|cx| call.poll(cx, &is_good)).await;
         let Call { needed, missing, running, good: replies, others, is_outdated } = call;
         let reason = (missing != [0, 0]).then(|| reasons(&others));
-        let unreported =
-            Vec::from_iter(others.iter().map(|(node, _)| node).chain(running.iter().map(|ask| &ask.node)).cloned());
-        // It has room for every outcome, and its reader may have gone away.
-        let (report, ended) = mpsc::channel(unreported.len().max(1));
-        others.into_iter().for_each(|outcome| drop(report.try_send(outcome)));
+        let mut others = OtherOutcomes { ended: others.into(), running: Vec::new() };
         for Ask { node, outcome: request, .. } in running {
             let Some(room) = self.stragglers.admit(&node, len + STRAGGLER_OVERHEAD) else {
-                drop(report.try_send((node.clone(), Err(MessageError::Abandoned { node }))));
+                others.ended.push_back((node.clone(), Err(MessageError::Abandoned { node })));
                 continue;
             };
-            let report = report.clone();
+            let (report, reported) = oneshot::channel();
+            others.running.push((node, reported));
             self.spawner.spawn(Box::pin(async move {
                 let outcome = request.await;
                 drop(room);
-                drop(report.try_send((node, outcome)));
+                // The caller may have dropped the other outcomes.
+                drop(report.send(outcome));
             }));
         }
-        let others = OtherOutcomes { ended, unreported };
         match reason {
             None => Ok(QuorumReplies { replies, others }),
             Some(reason) => {
@@ -358,7 +360,7 @@ impl<T> Call<T> {
     ) -> Result<Self, NoQuorum<T>> {
         let replicas = std::collections::BTreeSet::from_iter(replicas);
         if replicas.len() < needed {
-            let others = OtherOutcomes { ended: mpsc::channel(1).1, unreported: Vec::new() };
+            let others = OtherOutcomes { ended: VecDeque::new(), running: Vec::new() };
             let reason = match replicas.len() {
                 1 => "there is only 1 replica to ask".to_owned(),
                 count => format!("there are only {count} replicas to ask"),

@@ -89,7 +89,7 @@ impl MemberService {
 
     /// The peer of a member that has failed stays closed, also when the member is back.
     fn take_ready(&mut self) -> Result<(Peer, PeerService), MessageError> {
-        if let Some(open) = self.ready.take().filter(|(peer, _)| peer.state() != PeerState::Closed) {
+        if let Some(open) = self.ready.take().filter(|(peer, _)| !peer.is_closed()) {
             return Ok(open);
         }
         let peer = self.cluster.0.peers.get(&self.node)?;

@@ -272,7 +272,7 @@ impl Shared {
         if self.closing.is_cancelled() || self.pool.is_draining() && self.router.handlers_running() == 0 {
             return Err(MessageError::ShuttingDown);
         }
-        if let Some(peer) = peers.get(node).filter(|peer| peer.state() != PeerState::Closed) {
+        if let Some(peer) = peers.get(node).filter(|peer| !peer.is_closed()) {
             return Ok(Peer::clone(peer));
         }
         let members = self.registry.snapshot();

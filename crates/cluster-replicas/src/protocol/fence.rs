@@ -1,7 +1,7 @@
 //! The header that ties a request to one disk and one version of the layout, and the end of the reply that confirms it.
 #![deny(clippy::cast_possible_truncation)]
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use cluster_manager::types::Seed;
 
 use super::id::{DiskId, LayoutId};
@@ -46,13 +46,13 @@ impl Fence {
     }
 
     /// The body of a reply. Its end depends on the fence, so no other handler's reply passes for it.
-    pub(crate) fn seal(self, outcome: Result<Bytes, Refusal>) -> Bytes {
+    pub(crate) fn seal(self, outcome: Result<Vec<u8>, Refusal>) -> Bytes {
         let (mut body, mark) = match outcome {
-            Ok(reply) => (BytesMut::from(reply), self.mark()),
-            Err(refusal) => (BytesMut::from(&[refusal as u8][..]), !self.mark()),
+            Ok(reply) => (reply, self.mark()),
+            Err(refusal) => (vec![refusal as u8], !self.mark()),
         };
         body.extend_from_slice(&mark.to_le_bytes());
-        body.freeze()
+        body.into()
     }
 
     /// Leaves the handler's own reply in `body`.

@@ -20,9 +20,8 @@ pub fn check_parsers(bytes: &[u8]) -> bool {
     }
     if let Some(fence) = Fence::decode(bytes) {
         assert!(bytes.starts_with(fence.encode().as_flattened()));
-        let reply = Bytes::copy_from_slice(bytes);
-        let _any_outcome = fence.unseal(&mut reply.clone());
-        let mut sealed = fence.seal(Ok(reply));
+        let _any_outcome = fence.unseal(&mut Bytes::copy_from_slice(bytes));
+        let mut sealed = fence.seal(Ok(bytes.to_vec()));
         assert_eq!((fence.unseal(&mut sealed), &sealed[..]), (Ok(()), bytes));
     }
     let Ok(record) = Record::decode(bytes) else { return false };

@@ -1,23 +1,31 @@
 //! Wraps the application's handler in the checks of the layout.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_manager::{Context, HandlerError, RequestHandler};
+use cluster_manager::pool::typed::answer_with;
+use cluster_manager::{Context, HandlerError, RequestHandler, TypedRequest};
 
 use super::state::State;
 use crate::protocol::fence::{Fence, HEADER, Refusal};
 
-pub(super) struct Fenced {
-    pub(super) state: Arc<State>,
-    pub(super) inner: Arc<dyn RequestHandler>,
+pub(super) struct Fenced<R, F> {
+    state: Arc<State>,
+    handle: F,
+    request: PhantomData<fn(R)>,
 }
 
 #[async_trait]
-impl RequestHandler for Fenced {
+impl<R, F, D> RequestHandler for Fenced<R, F>
+where
+    R: TypedRequest,
+    F: Fn(Context, R) -> D + Send + Sync + 'static,
+    D: Future<Output = Result<R::Reply, HandlerError>> + Send,
+{
     async fn handle_request(&self, context: &Context, body: Bytes) -> Result<Bytes, HandlerError> {
         let Some(fence) = context.headers().get(HEADER).and_then(Fence::decode) else {
             return Err(HandlerError::rejected(
@@ -28,7 +36,7 @@ impl RequestHandler for Fenced {
         if let Err(refusal) = before {
             return Ok(self.refuse(context, fence, refusal));
         }
-        let reply = self.inner.handle_request(context, body).await?;
+        let reply = answer_with(&self.handle, context, body).await?;
         let after = self.state.keeper.read().check_after(fence);
         Ok(match after {
             Ok(()) => fence.seal(Ok(reply)),
@@ -37,7 +45,11 @@ impl RequestHandler for Fenced {
     }
 }
 
-impl Fenced {
+impl<R, F> Fenced<R, F> {
+    pub(super) const fn new(state: Arc<State>, handle: F) -> Self {
+        Self { state, handle, request: PhantomData }
+    }
+
     /// A refusal is a reply, because a client would avoid a store whose handlers fail.
     fn refuse(&self, context: &Context, fence: Fence, refusal: Refusal) -> Bytes {
         let node = &self.state.node;
@@ -49,8 +61,8 @@ impl Fenced {
     }
 }
 
-impl fmt::Debug for Fenced {
+impl<R, F> fmt::Debug for Fenced<R, F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Fenced").field(&self.inner).finish()
+        f.debug_struct("Fenced").finish_non_exhaustive()
     }
 }
