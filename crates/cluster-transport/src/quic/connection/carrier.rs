@@ -17,6 +17,7 @@ mod registry;
 mod secrets;
 mod sending;
 mod socket;
+mod starvation;
 mod supervision;
 
 use std::io;
@@ -103,8 +104,6 @@ struct Control {
     pause: Duration,
     /// Since when large writes are counted, and their bytes.
     demand: (Instant, usize),
-    /// Large writes ask for no carrier before this time, because the last one was starved.
-    avoided_until: Instant,
     place: Option<Arc<dyn Spawner>>,
 }
 
@@ -151,7 +150,6 @@ impl Carrier {
             attempt: 0,
             pause: PAUSE_MIN,
             demand: (all.tasks.now(), 0),
-            avoided_until: all.tasks.now(),
             place: None,
         };
         Self {
@@ -159,7 +157,7 @@ impl Carrier {
             connection: secrets.connection().clone(),
             dialled,
             reporter: Arc::clone(reporter),
-            sender: Sender::new(secrets.sealing(), &buffers, reporter),
+            sender: Sender::new(secrets.sealing(), &buffers, reporter, &all.tasks),
             receiver: Receiver::new(secrets.opening(), &buffers, reporter, dialled.is_some(), stream_window),
             secrets,
             buffers,
@@ -235,13 +233,10 @@ impl Carrier {
     /// Notes a large write that has gone to quinn.
     pub(super) fn note_demand(self: &Arc<Self>, len: usize) {
         let control = &mut *self.control.lock();
-        if !matches!(control.phase, Phase::Paused { .. }) {
+        if !matches!(control.phase, Phase::Paused { .. }) || self.sender.is_avoided() {
             return;
         }
         let now = self.all.tasks.now();
-        if now < control.avoided_until {
-            return;
-        }
         if now > control.demand.0 + DEMAND_SPAN {
             control.demand = (now, 0);
         }

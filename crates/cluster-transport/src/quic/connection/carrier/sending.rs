@@ -8,8 +8,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker, ready};
+use std::time::{Duration, Instant};
 
 use cluster_types::sync::Mutex;
+use quinn::Runtime;
 
 use super::buffers::Buffers;
 use super::record::{self, HEAD_LEN, OVERHEAD, PAYLOAD_MAX, Place};
@@ -18,6 +20,7 @@ use super::socket::CarrierSocket;
 use super::{BATCH_LEN, TRANSFER_BATCH_LEN};
 use crate::quic::connection::credit::{Reporter, Signal};
 use crate::quic::connection::joining::Joiner;
+use crate::quic::tasks::Tasks;
 use crate::transport::StreamPriority;
 
 /// What 25 Gbit/s carry in the longest round trip that gets a carrier.
@@ -53,6 +56,7 @@ pub(in crate::quic::connection) enum Route {
 pub(super) struct Sender {
     buffers: Arc<Buffers>,
     reporter: Arc<Reporter>,
+    tasks: Arc<Tasks>,
     /// Locked before the queue, and while records are sealed or written.
     wire: Mutex<Wire>,
     queue: Mutex<Queue>,
@@ -63,8 +67,8 @@ pub(super) struct Sender {
 struct Queue {
     /// Whether records go over TCP.
     is_open: bool,
-    /// Whether writes go to quinn although the carrier is open. The records that it has still go over TCP.
-    is_avoided: bool,
+    /// Until then, writes go to quinn even if the carrier is open. The records that it has still go over TCP.
+    avoided_until: Option<Instant>,
     is_transfer: bool,
     /// The streams that have records, queued or unacknowledged.
     streams: BTreeMap<u64, Outgoing>,
@@ -121,6 +125,7 @@ struct Wire {
     unacknowledged: VecDeque<Record>,
     unacknowledged_len: usize,
     acknowledged: u64,
+    acknowledged_len: u64,
     /// How many of `unacknowledged` are written whole, and the bytes of the next.
     written: (usize, usize),
     /// As the attempt's socket has it, or 0.
@@ -134,8 +139,13 @@ fn wake(waker: &mut Option<Waker>) {
 }
 
 impl Queue {
-    const fn takes_writes(&self) -> bool {
-        self.is_open && !self.is_avoided
+    fn is_avoided(&mut self, tasks: &Tasks) -> bool {
+        self.avoided_until.take_if(|until| *until <= tasks.now());
+        self.avoided_until.is_some()
+    }
+
+    fn takes_writes(&mut self, tasks: &Tasks) -> bool {
+        self.is_open && !self.is_avoided(tasks)
     }
 
     const fn batch_len(&self) -> usize {
@@ -223,36 +233,49 @@ impl Wire {
 }
 
 impl Sender {
-    pub(super) fn new(keys: Keys, buffers: &Arc<Buffers>, reporter: &Arc<Reporter>) -> Self {
+    pub(super) fn new(keys: Keys, buffers: &Arc<Buffers>, reporter: &Arc<Reporter>, tasks: &Arc<Tasks>) -> Self {
         let wire = Wire {
             keys,
             attempt: None,
             unacknowledged: VecDeque::new(),
             unacknowledged_len: 0,
             acknowledged: 0,
+            acknowledged_len: 0,
             written: (0, 0),
             unsent_limit: 0,
         };
         Self {
             buffers: Arc::clone(buffers),
             reporter: Arc::clone(reporter),
+            tasks: Arc::clone(tasks),
             wire: Mutex::new(wire),
             queue: Mutex::default(),
         }
     }
 
     pub(super) fn takes_writes(&self) -> bool {
-        self.queue.lock().takes_writes()
+        self.queue.lock().takes_writes(&self.tasks)
     }
 
-    pub(super) fn set_avoided(&self, is_avoided: bool) {
-        self.queue.lock().is_avoided = is_avoided;
+    /// Takes no writes for so long, whichever attempt runs.
+    pub(super) fn avoid_for(&self, span: Duration) {
+        self.queue.lock().avoided_until = Some(self.tasks.now() + span);
+    }
+
+    pub(super) fn is_avoided(&self) -> bool {
+        self.queue.lock().is_avoided(&self.tasks)
     }
 
     /// How many records have been sealed, and how many acknowledged.
     pub(super) fn counts(&self) -> (u64, u64) {
         let wire = self.wire.lock();
         (wire.acknowledged + wire.unacknowledged.len() as u64, wire.acknowledged)
+    }
+
+    /// The same in bytes.
+    pub(super) fn lens(&self) -> (u64, u64) {
+        let wire = self.wire.lock();
+        (wire.acknowledged_len + wire.unacknowledged_len as u64, wire.acknowledged_len)
     }
 
     pub(super) fn carry_transfer(&self) {
@@ -264,13 +287,12 @@ impl Sender {
         let wire = &mut *self.wire.lock();
         wire.attempt = Some(attempt);
         wire.unsent_limit = 0;
-        self.set_avoided(false);
     }
 
     pub(super) fn route(&self, cx: &Context<'_>, write: Write<'_>) -> Poll<Route> {
         let queue = &mut *self.queue.lock();
         let is_full = queue.len >= queue.batch_len();
-        let takes_writes = queue.takes_writes();
+        let takes_writes = queue.takes_writes(&self.tasks);
         let last_len = match queue.streams.get_mut(&write.stream) {
             Some(outgoing) => {
                 if takes_writes
@@ -365,6 +387,7 @@ impl Sender {
         let mut ended = Vec::new();
         for record in wire.unacknowledged.drain(..new) {
             wire.unacknowledged_len -= record.buffer.len();
+            wire.acknowledged_len += record.buffer.len() as u64;
             ended.extend(record.end);
             if queue.is_open {
                 self.buffers.put_back(record.buffer);

@@ -1,13 +1,9 @@
-//! Ends a carrier's TCP connection when it stalls, is idle, or runs on a path that loses packets, and takes writes off
-//! one that is starved.
+//! Ends a carrier's TCP connection when it stalls, is idle or starved, or runs on a path that loses packets.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quinn::Runtime;
-
-use super::Carrier;
-use super::record::PAYLOAD_MAX;
+use super::{Carrier, starvation};
 
 /// Checks are counted instead of time, so that a pause of this process is not taken for a stall.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -20,12 +16,6 @@ const IDLE_AFTER: u32 = 40;
 
 /// Fewer records between two checks are less than 32 Mbit/s.
 const SLOW_BELOW: u64 = 16;
-
-/// A writer has filled its carrier after so long.
-const FILLED_AFTER: Duration = Duration::from_millis(50);
-
-/// Each further attempt slows the writer again.
-const AVOIDED_FOR: Duration = Duration::from_mins(1);
 
 /// A path is lossy if QUIC loses at least so many packets on it, and more than one in `LOST_ONE_IN`.
 const LOST_MIN: u64 = 4;
@@ -54,21 +44,14 @@ struct Counts {
     received: u64,
     packets_sent: u64,
     packets_lost: u64,
-    udp_bytes_sent: u64,
 }
 
 impl Counts {
     fn of(carrier: &Carrier) -> Self {
         let (sealed, acknowledged) = carrier.sender.counts();
-        let stats = carrier.connection.stats();
-        Self {
-            sealed,
-            acknowledged,
-            received: carrier.receiver.count(),
-            packets_sent: stats.path.sent_packets,
-            packets_lost: stats.path.lost_packets,
-            udp_bytes_sent: stats.udp_tx.bytes,
-        }
+        let path = carrier.connection.stats().path;
+        let received = carrier.receiver.count();
+        Self { sealed, acknowledged, received, packets_sent: path.sent_packets, packets_lost: path.lost_packets }
     }
 }
 
@@ -107,52 +90,11 @@ impl Judge {
     }
 }
 
-/// Whether a carrier has begun slowly although records were waiting. Linux sizes a connection's share of the interface's
-/// queue by its least round trip, so one that begins behind another flow stays at a tenth of that flow's rate. UDP gets
-/// its full share, and costs little at such rates.
-const fn is_starved(first: Counts, filled: Counts, now: Counts) -> bool {
-    // The link's earlier writes may still be leaving over UDP, and take the path from their own carrier.
-    let over_udp = (now.udp_bytes_sent - first.udp_bytes_sent) / PAYLOAD_MAX as u64;
-    filled.sealed > now.acknowledged && now.acknowledged - first.acknowledged + over_udp < SLOW_BELOW
-}
-
 pub(super) async fn watch(carrier: &Carrier) -> Verdict {
     tokio::select! {
         biased;
         verdict = watch_counts(carrier) => verdict,
-        verdict = watch_share(carrier) => verdict,
-    }
-}
-
-async fn watch_share(carrier: &Carrier) -> Verdict {
-    loop {
-        until_starved(carrier).await;
-        carrier.control.lock().avoided_until = carrier.all.tasks.now() + AVOIDED_FOR;
-        if carrier.is_transfer.load(Ordering::Relaxed) {
-            return Verdict::Starved;
-        }
-        // An end would send the records again over QUIC, where the small requests of a shared link would wait for them.
-        tracing::debug!(addr = %carrier.connection.remote_address(), error = %Verdict::Starved, "large writes go over UDP");
-        carrier.sender.set_avoided(true);
-        carrier.all.tasks.sleep(AVOIDED_FOR).await;
-        carrier.sender.set_avoided(false);
-    }
-}
-
-/// A stream may begin to write at any time. Once a carrier has been fast, it keeps its share.
-async fn until_starved(carrier: &Carrier) {
-    loop {
-        let first = Counts::of(carrier);
-        carrier.all.tasks.sleep(FILLED_AFTER).await;
-        let filled = Counts::of(carrier);
-        carrier.all.tasks.sleep(CHECK_EVERY - FILLED_AFTER).await;
-        let now = Counts::of(carrier);
-        if now.acknowledged - first.acknowledged >= SLOW_BELOW {
-            return std::future::pending().await;
-        }
-        if is_starved(first, filled, now) {
-            return;
-        }
+        () = starvation::watch(carrier) => Verdict::Starved,
     }
 }
 
@@ -164,6 +106,10 @@ async fn watch_counts(carrier: &Carrier) -> Verdict {
         carrier.all.tasks.sleep(CHECK_EVERY).await;
         let counts = Counts::of(carrier);
         carrier.is_slow.store(counts.received - judge.last.received < SLOW_BELOW, Ordering::Relaxed);
+        if carrier.sender.is_avoided() {
+            // Large writes on UDP fill a queue until it drops packets, which says nothing about the path.
+            judge.first = counts;
+        }
         if let Some(verdict) = judge.check(counts) {
             return verdict;
         }
@@ -189,16 +135,6 @@ mod tests {
         assert_eq!(verdict_on(busy), None);
         assert_eq!(verdict_on(|check| Counts { received: check / 30, ..Counts::default() }), None);
         assert_eq!(verdict_on(|check| Counts { packets_lost: check / 2, ..busy(check) }), None, "one in 200");
-    }
-
-    #[test]
-    fn only_a_carrier_that_is_slow_while_records_wait_is_starved() {
-        let counts = |sealed, acknowledged| Counts { sealed, acknowledged, ..Counts::default() };
-        assert!(is_starved(counts(100, 100), counts(124, 100), counts(128, 104)));
-        assert!(!is_starved(counts(100, 100), counts(104, 100), counts(108, 104)), "its writer is slow");
-        assert!(!is_starved(counts(100, 100), counts(124, 104), counts(140, 116)), "it has 32 Mbit/s");
-        let beside_udp = Counts { udp_bytes_sent: 1 << 20, ..counts(128, 104) };
-        assert!(!is_starved(counts(100, 100), counts(124, 100), beside_udp), "its own link fills the path");
     }
 
     #[test]
