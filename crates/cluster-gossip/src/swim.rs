@@ -64,7 +64,7 @@ use members::{Members, MembersState};
 use probe::{Prober, ProberState};
 use shared::Shared;
 use trust::{Trust, TrustState};
-use verdict::Verdicts;
+use verdict::{Verdicts, VerdictsState};
 
 pub use api::explaining::Grounds;
 pub use known::clocks::ClockOffset;
@@ -112,6 +112,7 @@ pub struct Swim {
     gossip: GossipState,
     prober: ProberState,
     members: MembersState,
+    verdicts: VerdictsState,
     trust: TrustState,
 }
 
@@ -155,7 +156,7 @@ impl Swim {
         let trust = TrustState::new(&config);
         let mut shared = Shared::new(config, plan, own, metadata, origin_unix_ms, seed, now);
         shared.publish_own();
-        Self { shared, gossip, prober: ProberState::default(), members, trust }
+        Self { shared, gossip, prober: ProberState::default(), members, verdicts: VerdictsState::new(), trust }
     }
 
     /// Signs what this node says from now on, and checks the signatures of others. Without a seal, the core believes
@@ -214,6 +215,7 @@ impl Swim {
     const fn verdicts(&mut self) -> Verdicts<'_> {
         Verdicts {
             shared: &mut self.shared,
+            _state: &self.verdicts,
             gossip: &mut self.gossip,
             prober: &mut self.prober,
             members: &mut self.members,
@@ -230,6 +232,7 @@ impl Swim {
             gossip: &mut self.gossip,
             prober: &mut self.prober,
             members: &mut self.members,
+            verdicts: &self.verdicts,
             trust: &mut self.trust,
         }
     }

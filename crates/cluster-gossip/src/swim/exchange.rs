@@ -11,7 +11,7 @@ use super::members::{Members, MembersState};
 use super::probe::{Prober, ProberState};
 use super::shared::Shared;
 use super::trust::{Trust, TrustState};
-use super::verdict::Verdicts;
+use super::verdict::{Verdicts, VerdictsState};
 
 /// Merges updates, and exchanges lists on streams. It has no state: open requests lie in the outbox.
 #[derive(Debug)]
@@ -20,6 +20,7 @@ pub(super) struct Exchange<'a> {
     pub(super) gossip: &'a mut GossipState,
     pub(super) prober: &'a mut ProberState,
     pub(super) members: &'a mut MembersState,
+    pub(super) verdicts: &'a VerdictsState,
     pub(super) trust: &'a mut TrustState,
 }
 
@@ -37,7 +38,13 @@ impl Exchange<'_> {
     }
 
     const fn verdicts(&mut self) -> Verdicts<'_> {
-        Verdicts { shared: self.shared, gossip: self.gossip, prober: self.prober, members: self.members }
+        Verdicts {
+            shared: self.shared,
+            _state: self.verdicts,
+            gossip: self.gossip,
+            prober: self.prober,
+            members: self.members,
+        }
     }
 
     const fn trust(&mut self) -> Trust<'_> {

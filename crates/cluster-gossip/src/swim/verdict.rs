@@ -53,10 +53,21 @@ use super::members::{Members, MembersState};
 use super::probe::{Prober, ProberState};
 use super::shared::Shared;
 
-/// Casts votes and reaches verdicts. It has no state: votes lie in the members' records.
+/// Empty, because votes lie in the members' records. The lower layers do not borrow it, and so cannot make [`Verdicts`].
+#[derive(Debug)]
+pub(super) struct VerdictsState(());
+
+impl VerdictsState {
+    pub(super) const fn new() -> Self {
+        Self(())
+    }
+}
+
+/// Casts votes and reaches verdicts.
 #[derive(Debug)]
 pub(super) struct Verdicts<'a> {
     pub(super) shared: &'a mut Shared,
+    pub(super) _state: &'a VerdictsState,
     pub(super) gossip: &'a mut GossipState,
     pub(super) prober: &'a mut ProberState,
     pub(super) members: &'a mut MembersState,
