@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use crate::world::{Machine, Output, Outputs};
 use awareness::Awareness;
@@ -64,7 +64,7 @@ pub(crate) struct Memberlist {
     me: usize,
     incarnation: u32,
     members: Members,
-    draws: Draws,
+    draws: Rng,
     queue: Queue,
     awareness: Awareness,
     suspicions: BTreeMap<usize, Suspicion>,

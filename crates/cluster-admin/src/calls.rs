@@ -54,7 +54,7 @@ pub(crate) async fn ask_for<R: TypedRequest + Sync>(
 
 /// An error with its causes. A missing handler is not one that the application could add to its router.
 pub(crate) fn in_words(node: &NodeId, error: &MessageError) -> String {
-    if error.is_unsupported() { unserved(node) } else { pool::in_words(error) }
+    if error.is_unsupported() { unserved(node) } else { pool::display_chain(error) }
 }
 
 pub(crate) fn unserved(node: &NodeId) -> String {

@@ -15,7 +15,7 @@ use clap::{Args, FromArgMatches, ValueEnum};
 use cluster_manager::pool::input::{cut, without_tokens};
 use cluster_manager::{NodeId, Profile, Readiness};
 
-use crate::discover::{Discover, Seed};
+use crate::discover::{Discover, SeedArg};
 use crate::keys::KeyArgs;
 use crate::list::{List, Pairs};
 use crate::plain::plain;
@@ -44,7 +44,7 @@ pub struct AgentArgs {
     /// A member to join through, on port 7946 unless another is given; may be repeated, any one is enough. Polled
     /// for as long as the agent runs
     #[arg(long, env = "CLUSTER_JOIN", value_name = "HOST[:PORT]")]
-    pub join: Vec<List<Seed>>,
+    pub join: Vec<List<SeedArg>>,
     /// Where to look for other members, for as long as the agent runs: dns:NAME:PORT, srv:NAME or file:PATH
     #[arg(long, env = "CLUSTER_DISCOVER", value_name = "WHERE")]
     pub discover: Vec<List<Discover>>,

@@ -13,9 +13,9 @@ use serde::Deserialize;
 
 /// A seed, with or without its port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seed(pub(crate) JoinSeed);
+pub struct SeedArg(pub(crate) JoinSeed);
 
-impl FromStr for Seed {
+impl FromStr for SeedArg {
     type Err = SeedError;
 
     fn from_str(text: &str) -> Result<Self, SeedError> {

@@ -13,7 +13,7 @@ use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness, Roste
 use serde::Deserialize;
 
 use crate::cli::{Address, AddressFilter, AdminAt, Advertise, AgentArgs, EventFormat, Program, Role};
-use crate::discover::{Discover, Seed};
+use crate::discover::{Discover, SeedArg};
 use crate::failure::Failure;
 use crate::keys::{KeyArgs, Keys, refuse_key};
 use crate::list::{self, List};
@@ -71,7 +71,7 @@ struct File {
     trust_kernel: Option<bool>,
     drained: Option<bool>,
     #[serde(default)]
-    join: List<Seed>,
+    join: List<SeedArg>,
     #[serde(default)]
     discover: List<Discover>,
     #[serde(rename = "token-file", alias = "token_file")]

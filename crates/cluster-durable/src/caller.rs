@@ -23,7 +23,7 @@ use bytes::Bytes;
 use cluster_manager::Cluster;
 use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::pool::context::deadline_after;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::types::sync::Mutex;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
@@ -207,7 +207,7 @@ impl Caller {
             }
             pause = BACKOFF.after(pause);
         };
-        Err(if may_be_applied { DurableError::Unknown(in_words(&error)) } else { error })
+        Err(if may_be_applied { DurableError::Unknown(display_chain(&error)) } else { error })
     }
 
     /// For a shard that has never answered, the attempt has expired already, and its refusal tells the shard's clock.

@@ -6,7 +6,7 @@
 use std::{fmt, io};
 
 use cluster_manager::Fate;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_shards::ShardError;
 
 /// An error of [`Durable`](crate::Durable). [`fate`](Self::fate) says whether a request may have been applied.
@@ -49,7 +49,7 @@ pub enum DurableError {
 
 impl fmt::Debug for DurableError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&in_words(self))
+        f.write_str(&display_chain(self))
     }
 }
 

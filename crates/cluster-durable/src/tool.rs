@@ -50,7 +50,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::shards::SHARDS_MAX;
 use cluster_sites::internal::{Bug, PLANTING};
 
@@ -273,7 +273,7 @@ pub fn main() -> ExitCode {
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => exit(1, &format!("error: {}", in_words(&error))),
+        Err(error) => exit(1, &format!("error: {}", display_chain(&error))),
     }
 }
 

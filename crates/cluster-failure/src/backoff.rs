@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Instant, Seed};
 
 use crate::config::ConfigError;
@@ -96,7 +96,7 @@ impl BackoffConfig {
 #[derive(Debug, Clone)]
 pub struct Backoff {
     config: BackoffConfig,
-    draws: Draws,
+    draws: Rng,
     failures: u32,
     ready_at: Instant,
 }

@@ -53,8 +53,8 @@ pub use plan::{ProbePlan, RingPlan, RoundRobinPlan};
 pub use registry::{MemberTable, SharedNodeRegistry, Statement};
 pub use seal::{CertificateTag, Checked, NoSeal, Proof, Seal};
 pub use swim::{
-    ClockOffset, ForgetError, Grounds, LeaveProgress, Output, PeerInfo, Prejoined, Probing, RequestToken, Standing,
-    Swim, SwimStats, Welcome,
+    ClockOffset, ForgetError, Grounds, LeaveProgress, MajorityStanding, Output, PeerInfo, Prejoined, Probing,
+    RequestToken, Swim, SwimStats, Welcome,
 };
 #[doc(hidden)]
 pub use user_broadcasts::Broadcast;

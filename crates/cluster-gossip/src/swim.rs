@@ -75,7 +75,7 @@ pub use output::{Output, PeerInfo, RequestToken, SwimStats};
 pub use prejoined::Prejoined;
 pub use probe::round::Probing;
 pub use standing::newcomers::Welcome;
-pub use standing::quorum::Standing;
+pub use standing::quorum::MajorityStanding;
 
 /// The membership core of one node: SWIM with Lifeguard's local health and a failure timeout.
 ///

@@ -3,7 +3,7 @@
 use std::io;
 
 use cluster_manager::pool::client::CallOutcome;
-use cluster_manager::pool::{CloseCode, PeerError, in_words, transport};
+use cluster_manager::pool::{CloseCode, PeerError, display_chain, transport};
 use cluster_manager::{Fate, MessageError};
 use tonic::{Code, Status};
 use tower::BoxError;
@@ -62,7 +62,7 @@ pub(crate) fn cut_short(error: &io::Error) -> Status {
         return Status::resource_exhausted(error.to_string());
     }
     let Some(code) = transport::stream_code(error) else {
-        return Status::unavailable(format!("the link ended before the call did: {}", in_words(error)));
+        return Status::unavailable(format!("the link ended before the call did: {}", display_chain(error)));
     };
     let (status, words) = match code {
         // Like a port on which nothing listens yet.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_types::{Blame, Blamed, NodeId};
 
-use crate::{CredentialsError, Identity, IdentityError, Revocations, in_words};
+use crate::{CredentialsError, Identity, IdentityError, Revocations, display_chain};
 
 /// Why keys or certificates could not be made or loaded. Existing files are unchanged.
 ///
@@ -105,7 +105,7 @@ pub enum PkiError {
         reason: String,
     },
     /// Some files of a [source](crate::CredentialsSource) of revocations cannot be used.
-    #[error("{}", Vec::from_iter(faults.iter().map(|fault| in_words(fault))).join("; "))]
+    #[error("{}", Vec::from_iter(faults.iter().map(|fault| display_chain(fault))).join("; "))]
     PartlyRead {
         /// What the other files revoke.
         read: Box<Revocations>,
@@ -135,7 +135,7 @@ impl PkiError {
 
     /// The error for a file that does not contain what it should.
     pub(crate) fn unusable(path: &Path, error: &dyn Error) -> Self {
-        Self::Unusable { path: path.to_owned(), reason: in_words(error) }
+        Self::Unusable { path: path.to_owned(), reason: display_chain(error) }
     }
 
     /// Whether the error is a missing file.

@@ -87,7 +87,7 @@ impl Blamed for CredentialsError {
 
 /// An error and all its causes, in one line.
 #[doc(hidden)]
-pub fn in_words(error: &dyn std::error::Error) -> String {
+pub fn display_chain(error: &dyn std::error::Error) -> String {
     let mut words = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

@@ -66,7 +66,7 @@ pub use error::PkiError;
 pub use facts::CertificateFacts;
 pub use fault::CredentialsError;
 #[doc(hidden)]
-pub use fault::{date, in_words};
+pub use fault::{date, display_chain};
 pub use naming::{Naming, NamingError};
 pub use pki::{CertificateReport, Pki};
 pub use reload::ReloadError;
@@ -75,9 +75,9 @@ pub use secret::NodeSecret;
 #[cfg(feature = "mock")]
 pub use source::MockCredentialsSource;
 pub use source::{CredentialFiles, CredentialsSource, TokenSource};
+pub use standing::CertificateStanding;
 #[doc(hidden)]
 pub use standing::Shown;
-pub use standing::Standing;
 #[doc(hidden)]
 pub use statements::encode_chain;
 #[doc(hidden)]

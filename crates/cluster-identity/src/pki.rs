@@ -169,7 +169,7 @@ impl Pki {
     /// peers would refuse the certificate for a reason other than its validity period.
     pub fn load_or_issue(&self, holder: impl Into<Role>, unix_s: u64) -> Result<Credentials, PkiError> {
         let (credentials, obstacle) = self.load_or_try_to_issue(&holder.into(), unix_s)?;
-        if let Some(error) = obstacle.map(|error| crate::in_words(&error)) {
+        if let Some(error) = obstacle.map(|error| crate::display_chain(&error)) {
             tracing::warn!(%error, "cannot issue a new certificate: using the existing one");
         }
         Ok(credentials)

@@ -13,7 +13,7 @@ use cluster_types::sync::Mutex;
 pub use files::CredentialFiles;
 pub use token::TokenSource;
 
-use super::{Credentials, Pki, PkiError, Revocations, Role, in_words};
+use super::{Credentials, Pki, PkiError, Revocations, Role, display_chain};
 
 /// Provides credentials repeatedly, so that a running process can adopt new ones.
 #[cfg_attr(feature = "mock", mockall::automock)]
@@ -67,7 +67,7 @@ impl CredentialsSource for PkiSource {
     async fn credentials(&self, unix_s: u64) -> Result<Credentials, PkiError> {
         let (pki, holder) = (self.pki.clone(), self.holder.clone());
         let (credentials, obstacle) = apart(move || pki.load_or_try_to_issue(&holder, unix_s)).await?;
-        let obstacle = obstacle.map(|error| in_words(&error));
+        let obstacle = obstacle.map(|error| display_chain(&error));
         let mut last_warning = self.last_warning.lock();
         if let Some(reason) = obstacle.as_ref().filter(|reason| last_warning.as_ref() != Some(reason)) {
             tracing::warn!(%reason, "the authority's key is present, but issuing a new certificate failed: using the existing one");

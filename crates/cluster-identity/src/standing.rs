@@ -14,7 +14,7 @@ use super::trust::{Snapshot, Trust};
 /// The state of a connection's certificates under the current trust.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Standing {
+pub enum CertificateStanding {
     /// A new connection would be accepted.
     Good,
     /// One of the two certificates expired this long ago.
@@ -66,7 +66,7 @@ impl Shown {
     }
 
     /// The state of the certificates at `now`.
-    pub fn standing(&self, trust: &Trust, now: UnixTime) -> Standing {
+    pub fn standing(&self, trust: &Trust, now: UnixTime) -> CertificateStanding {
         let snapshot = trust.current();
         let mut found = self.found.lock();
         let end = match *found {
@@ -76,15 +76,17 @@ impl Shown {
                     *found = Some(Found { version: snapshot.version(), end });
                     end
                 }
-                Err(Error::InvalidCertificate(CertificateError::Revoked)) => return Standing::Revoked,
-                Err(_other) => return Standing::Untrusted,
+                Err(Error::InvalidCertificate(CertificateError::Revoked)) => return CertificateStanding::Revoked,
+                Err(_other) => return CertificateStanding::Untrusted,
             },
         };
         let expired = self.own_end.into_iter().chain([end]).filter(|end| end.unix_s < now.as_secs());
         // One that its holder cannot renew counts first.
-        let Some(worst) = expired.min_by_key(|end| (end.is_renewable, end.unix_s)) else { return Standing::Good };
+        let Some(worst) = expired.min_by_key(|end| (end.is_renewable, end.unix_s)) else {
+            return CertificateStanding::Good;
+        };
         let since = Duration::from_secs(now.as_secs() - worst.unix_s);
-        if worst.is_renewable { Standing::Renewable(since) } else { Standing::Expired(since) }
+        if worst.is_renewable { CertificateStanding::Renewable(since) } else { CertificateStanding::Expired(since) }
     }
 
     /// Verifies the peer's chain under the current trust, but at the time of the handshake: expiry is checked

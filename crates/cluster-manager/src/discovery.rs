@@ -21,7 +21,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use cluster_types::{Blame, Blamed};
 
-use crate::joining::join::{Seed, SeedError};
+use crate::joining::join::{JoinSeed, SeedError};
 
 #[doc(hidden)]
 pub use crate::joining::lookups::Lookups;
@@ -78,7 +78,7 @@ pub trait Discovery: Send + Sync + fmt::Debug {
     ///
     /// # Errors
     /// The source cannot answer. It is queried again; members found before stay known.
-    async fn find(&self) -> Result<Vec<Seed>, DiscoveryError>;
+    async fn find(&self) -> Result<Vec<JoinSeed>, DiscoveryError>;
 
     /// The time between two queries while the node has company. While it is alone, it queries after 1 s, then less and
     /// less often, down to this.
@@ -140,11 +140,11 @@ impl Blamed for DiscoveryError {
 /// # }
 /// ```
 #[derive(Debug, Clone)]
-pub struct FixedDiscovery(Vec<Seed>);
+pub struct FixedDiscovery(Vec<JoinSeed>);
 
 impl FixedDiscovery {
     /// A discovery that always returns these seeds.
-    pub fn new(seeds: impl IntoIterator<Item = impl Into<Seed>>) -> Self {
+    pub fn new(seeds: impl IntoIterator<Item = impl Into<JoinSeed>>) -> Self {
         Self(seeds.into_iter().map(Into::into).collect())
     }
 }
@@ -161,7 +161,7 @@ impl Discovery for FixedDiscovery {
         format!("seeds {}{more}", shown.join(", "))
     }
 
-    async fn find(&self) -> Result<Vec<Seed>, DiscoveryError> {
+    async fn find(&self) -> Result<Vec<JoinSeed>, DiscoveryError> {
         Ok(self.0.clone())
     }
 }

@@ -30,7 +30,7 @@ use features::FeatureWatch;
 pub(crate) use features::reported_features;
 use leases::Leases;
 
-use crate::joining::join::{Join, Seed as JoinSeed};
+use crate::joining::join::{Join, JoinSeed};
 use crate::joining::link_plan::LinkPlan;
 use crate::joining::seed_dials::SeedDials;
 use crate::report::health::Health;

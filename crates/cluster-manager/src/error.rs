@@ -1,6 +1,8 @@
 //! Why a node did not start, did not join, or did not reach a member.
 
-use cluster_pool::{BindError, CallError, Fate, HandlerError, PeerError, PkiError, Rejected, TypedError, in_words};
+use cluster_pool::{
+    BindError, CallError, Fate, HandlerError, PeerError, PkiError, Rejected, TypedError, display_chain,
+};
 use cluster_types::{Blame, Blamed, IdError, MetadataError, NodeId};
 
 use crate::config::InvalidConfig;
@@ -269,7 +271,7 @@ impl MessageError {
 /// [`HandlerError::rejected`]: its caller then retries.
 impl From<MessageError> for HandlerError {
     fn from(error: MessageError) -> Self {
-        Self::failed(in_words(&error))
+        Self::failed(display_chain(&error))
     }
 }
 

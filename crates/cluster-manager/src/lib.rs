@@ -65,7 +65,7 @@ pub use explain::{ExplainError, Explanation, LinkReport};
 pub use health::{Health, Quorum};
 #[doc(inline)]
 pub use host::{Host, WallClock};
-pub use joining::join::{JoinReport, Seed as JoinSeed, SeedError, SeedFailure, SeedOutcome};
+pub use joining::join::{JoinReport, JoinSeed, SeedError, SeedFailure, SeedOutcome};
 #[doc(inline)]
 pub use keys::{KeyEntry, KeyEvent, KeyObserver, KeyWatch, Keys};
 #[doc(inline)]

@@ -26,7 +26,7 @@ use crate::driver::{COMMANDS_MAX, Command, Driver, DriverContext, Ended, JoinPro
 use crate::error::StartError;
 use crate::joining::address_search::Found;
 use crate::joining::first_join::FirstJoin;
-use crate::joining::join::Seed as JoinSeed;
+use crate::joining::join::JoinSeed;
 use crate::machine::clock::Clock;
 use crate::machine::host::Host;
 use crate::machine::storage::Storage;

@@ -43,7 +43,7 @@ pub use {flow::limiter, sync::any_executor};
 pub use bytes::Bytes;
 pub use cluster_failure as failure;
 #[doc(hidden)]
-pub use cluster_identity::{in_words, input};
+pub use cluster_identity::{display_chain, input};
 pub use cluster_transport::{quic, spawn, transport};
 pub use cluster_types as types;
 
@@ -52,10 +52,10 @@ pub mod identity {
     #[cfg(feature = "mock")]
     pub use cluster_identity::MockCredentialsSource;
     pub use cluster_identity::{
-        Authority, CertificateFacts, CertificateReport, CredentialFiles, Credentials, CredentialsError,
-        CredentialsSource, EncodingError, Fingerprint, Identity, IdentityError, Naming, NamingError, NodeSecret, Pki,
-        PkiError, ReloadError, Revocations, RevocationsError, Role, Signature, SignatureCheck, Signatures, Standing,
-        Token, TokenError, TokenSource, Tokens, Validity, default_provider,
+        Authority, CertificateFacts, CertificateReport, CertificateStanding, CredentialFiles, Credentials,
+        CredentialsError, CredentialsSource, EncodingError, Fingerprint, Identity, IdentityError, Naming, NamingError,
+        NodeSecret, Pki, PkiError, ReloadError, Revocations, RevocationsError, Role, Signature, SignatureCheck,
+        Signatures, Token, TokenError, TokenSource, Tokens, Validity, default_provider,
     };
     #[doc(hidden)]
     pub use cluster_identity::{cluster_of_authority, sha256, words};

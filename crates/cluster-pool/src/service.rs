@@ -15,7 +15,7 @@ use std::task::{Context as TaskContext, Poll, ready};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_identity::in_words;
+use cluster_identity::display_chain;
 use cluster_types::sync::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::PollSemaphore;
@@ -155,7 +155,7 @@ where
         let mut service = self.service.lock().clone();
         let ready = poll_fn(|cx| match service.poll_ready(cx) {
             Poll::Pending if self.sheds_load => Poll::Ready(Err(HandlerError::rejected("the service is overloaded"))),
-            polled => polled.map_err(|error| HandlerError::rejected(in_words(&*error.into()))),
+            polled => polled.map_err(|error| HandlerError::rejected(display_chain(&*error.into()))),
         });
         // A task that has used up its budget in tokio's cooperative scheduling would find every service busy.
         let ready = tokio::task::unconstrained(ready);
@@ -176,7 +176,7 @@ where
             // An error from a handler is passed on unchanged.
             match error.downcast::<HandlerError>() {
                 Ok(error) => *error,
-                Err(other) => HandlerError::failed(in_words(&*other)),
+                Err(other) => HandlerError::failed(display_chain(&*other)),
             }
         })
     }

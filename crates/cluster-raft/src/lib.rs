@@ -39,7 +39,7 @@ pub use encoding::{Encoding, UnreadableEntry};
 pub use id::RaftId;
 pub use network::{Network, Target};
 pub use node::{RaftBuilder, RaftNode, StartError, config};
-pub use runtime::{Draws, Runtime, Task, TaskError};
+pub use runtime::{Runtime, SeededRng, Task, TaskError};
 pub use traffic::TrafficReport;
 pub use transfer::SnapshotData;
 pub use writes::WriteError;

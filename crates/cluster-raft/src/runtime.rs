@@ -117,7 +117,7 @@ impl AsyncRuntime for Runtime {
     type Instant = TokioInstant;
     type TimeoutError = tokio::time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
-    type ThreadLocalRng = Draws;
+    type ThreadLocalRng = SeededRng;
     type Mpsc = TokioMpsc;
     #[doc(hidden)]
     type Watch = InOrder;
@@ -152,8 +152,8 @@ impl AsyncRuntime for Runtime {
         error.panicked
     }
 
-    fn thread_rng() -> Draws {
-        Draws::new()
+    fn thread_rng() -> SeededRng {
+        SeededRng::new()
     }
 
     fn new(threads: usize) -> Self {
@@ -171,17 +171,17 @@ impl AsyncRuntime for Runtime {
 ///
 /// ```
 /// use cluster_raft::openraft::AsyncRuntime;
-/// use cluster_raft::{Draws, Runtime};
+/// use cluster_raft::{SeededRng, Runtime};
 /// use rand_core::Rng;
 ///
-/// let mut draws: Draws = Runtime::thread_rng();
+/// let mut draws: SeededRng = Runtime::thread_rng();
 /// let retry_after_ms = 50 + draws.next_u64() % 50;
 /// assert!((50..100).contains(&retry_after_ms));
 /// ```
 #[derive(Debug, Clone)]
-pub struct Draws(u64);
+pub struct SeededRng(u64);
 
-impl Draws {
+impl SeededRng {
     fn new() -> Self {
         let seed = PLACE.try_with(|place| place.draws.fetch_add(1, Ordering::Relaxed)).ok();
         Self(seed.unwrap_or_else(|| TokioRuntime::thread_rng().next_u64()))
@@ -196,7 +196,7 @@ const fn mix(mut z: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-impl TryRng for Draws {
+impl TryRng for SeededRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{ChannelTaken, HandlerError, TypedError};
 
 /// Why a read or a write has failed. A failed write may still have reached some stores, and may be repeated.
@@ -40,7 +40,7 @@ pub enum ReplicaError {
 /// For a handler that reads or writes on behalf of its caller.
 impl From<ReplicaError> for HandlerError {
     fn from(error: ReplicaError) -> Self {
-        Self::failed(in_words(&error))
+        Self::failed(display_chain(&error))
     }
 }
 

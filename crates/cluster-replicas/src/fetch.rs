@@ -6,7 +6,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use cluster_manager::layers::STORE_KEY;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{ConnectionManager, KeyEvent, Keys, NodeId, Request};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -76,7 +76,7 @@ async fn search(node: &Node) -> bool {
     let fetch = &Control::fetch(known.as_ref());
     let ask = |source: NodeId| {
         let response = async move {
-            let response = fetch.send(node, &source, TIMEOUT).await.map_err(|error| in_words(&error));
+            let response = fetch.send(node, &source, TIMEOUT).await.map_err(|error| display_chain(&error));
             (Some(source), response)
         };
         response.boxed()
@@ -151,7 +151,7 @@ async fn ask_stranger(client: &ConnectionManager, fetch: &Control) -> Result<Res
         let reply = connection.call(Request::of(fetch, TIMEOUT)?).await?;
         Ok(control::read(connection.node(), &reply)?)
     };
-    asked.await.map_err(|error: Box<dyn Error + Send + Sync>| in_words(&*error))
+    asked.await.map_err(|error: Box<dyn Error + Send + Sync>| display_chain(&*error))
 }
 
 /// What to tell a caller for whom no layout was found.

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -101,7 +101,7 @@ impl<'a> Proposer<'a> {
                     None => continue,
                 },
                 Ok(_) => failures.push(format!("{name} no longer has the disk {disk}, or has another layout")),
-                Err(error) => failures.push(in_words(&error)),
+                Err(error) => failures.push(display_chain(&error)),
             }
             self.obstacle = failures.join("; ");
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::shards::SHARDS_MAX;
 use cluster_manager::{Blame, Blamed, ChannelTaken, Fate, HandlerError, MessageError};
 
@@ -70,6 +70,6 @@ impl Blamed for ShardError {
 
 impl From<ShardError> for HandlerError {
     fn from(error: ShardError) -> Self {
-        Self::failed(in_words(&error))
+        Self::failed(display_chain(&error))
     }
 }

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_identity::{Credentials, Fingerprint, Identity, ReloadError, Revocations, Standing};
+use cluster_identity::{CertificateStanding, Credentials, Fingerprint, Identity, ReloadError, Revocations};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use class::LinkClass;
@@ -184,8 +184,8 @@ pub trait Connection: Send + Sync + fmt::Debug {
     }
     /// Whether the connection's certificates are still good by what is trusted now. Always good if the transport has
     /// none.
-    fn standing(&self) -> Standing {
-        Standing::Good
+    fn standing(&self) -> CertificateStanding {
+        CertificateStanding::Good
     }
     /// The peer's current address.
     fn remote_addr(&self) -> SocketAddr;

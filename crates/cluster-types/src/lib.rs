@@ -50,5 +50,5 @@ pub use feature::{Feature, Features};
 pub use id::{ClusterName, IdError, NodeId};
 pub use incarnation::{Incarnation, Life};
 pub use member::{Claim, Member, Metadata, MetadataError, State};
-pub use seed::{Draws, Seed};
+pub use seed::{Rng, Seed};
 pub use time::Instant;

@@ -59,19 +59,19 @@ impl Seed {
 
     /// The draws in order, for code that does not need random access.
     #[must_use]
-    pub const fn stream(self) -> Draws {
-        Draws { seed: self, next: 0 }
+    pub const fn stream(self) -> Rng {
+        Rng { seed: self, next: 0 }
     }
 }
 
 /// A cursor over the draws of a [`Seed`].
 #[derive(Debug, Clone)]
-pub struct Draws {
+pub struct Rng {
     seed: Seed,
     next: u64,
 }
 
-impl Draws {
+impl Rng {
     const fn take(&mut self) -> u64 {
         self.next += 1;
         self.next - 1

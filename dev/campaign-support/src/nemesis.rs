@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use cluster_manager::types::seed::Draws;
+use cluster_manager::types::seed::Rng;
 use cluster_testkit::world::name_of;
 use cluster_testkit::{Act, Nemesis, SimNode};
 
@@ -21,7 +21,7 @@ const SHUTDOWN_TIME: Duration = Duration::from_secs(9);
 
 struct Chaos {
     nemesis: Nemesis,
-    draws: Draws,
+    draws: Rng,
     apply_weight: fn(&SimNode, u32),
     paused: BTreeSet<usize>,
     /// With the time at which each process has ended.

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use cluster_testkit::scenario::{Level, Scenario};
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 /// A named scenario.
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +34,7 @@ pub struct Entry {
     pub at_l0: bool,
     /// Whether some seeds are known to break promises, so that it runs only if selected by name.
     pub filed: bool,
-    expand: fn(&mut Draws) -> Scenario,
+    expand: fn(&mut Rng) -> Scenario,
 }
 
 impl Entry {
@@ -58,25 +58,25 @@ impl Entry {
     }
 }
 
-const fn small(name: &'static str, about: &'static str, expand: fn(&mut Draws) -> Scenario) -> Entry {
+const fn small(name: &'static str, about: &'static str, expand: fn(&mut Rng) -> Scenario) -> Entry {
     Entry { name, about, large: false, at_l0: true, filed: false, runs_max: u64::MAX, l1_runs_max: u64::MAX, expand }
 }
 
-const fn large(name: &'static str, about: &'static str, expand: fn(&mut Draws) -> Scenario) -> Entry {
+const fn large(name: &'static str, about: &'static str, expand: fn(&mut Rng) -> Scenario) -> Entry {
     Entry { large: true, l1_runs_max: 10, ..small(name, about, expand) }
 }
 
 /// For scenarios that run with tens of thousands of seeds, most of them at L0.
-const fn many(name: &'static str, about: &'static str, expand: fn(&mut Draws) -> Scenario) -> Entry {
+const fn many(name: &'static str, about: &'static str, expand: fn(&mut Rng) -> Scenario) -> Entry {
     Entry { l1_runs_max: 100, ..small(name, about, expand) }
 }
 
 /// For a hundred nodes and more, where one seed at L1 takes as long as fifty seeds with five nodes.
-const fn huge(name: &'static str, about: &'static str, expand: fn(&mut Draws) -> Scenario) -> Entry {
+const fn huge(name: &'static str, about: &'static str, expand: fn(&mut Rng) -> Scenario) -> Entry {
     Entry { l1_runs_max: 3, ..large(name, about, expand) }
 }
 
-const fn stack_only(name: &'static str, about: &'static str, expand: fn(&mut Draws) -> Scenario) -> Entry {
+const fn stack_only(name: &'static str, about: &'static str, expand: fn(&mut Rng) -> Scenario) -> Entry {
     Entry { at_l0: false, ..small(name, about, expand) }
 }
 
@@ -219,17 +219,17 @@ const fn ms(ms: u64) -> Duration {
 }
 
 /// Five to twelve nodes.
-const fn few(draws: &mut Draws) -> usize {
+const fn few(draws: &mut Rng) -> usize {
     5 + draws.below(8) as usize
 }
 
 /// A time after the initial joins have settled, at a random point between two probes.
-const fn settled(draws: &mut Draws) -> Duration {
+const fn settled(draws: &mut Rng) -> Duration {
     ms(10_000 + draws.below(2_000))
 }
 
 /// `count` different nodes out of `n`.
-fn some_of(draws: &mut Draws, n: usize, count: usize) -> Vec<usize> {
+fn some_of(draws: &mut Rng, n: usize, count: usize) -> Vec<usize> {
     let mut all: Vec<usize> = (0..n).collect();
     draws.shuffle(&mut all);
     all.truncate(count);
@@ -238,7 +238,7 @@ fn some_of(draws: &mut Draws, n: usize, count: usize) -> Vec<usize> {
 }
 
 /// One node.
-const fn one_of(draws: &mut Draws, n: usize) -> usize {
+const fn one_of(draws: &mut Rng, n: usize) -> usize {
     draws.below(n as u64) as usize
 }
 

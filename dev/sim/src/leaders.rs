@@ -5,7 +5,7 @@ mod schedules;
 
 use std::time::Duration;
 
-use cluster_gossip::Standing;
+use cluster_gossip::MajorityStanding;
 use cluster_lease::Roster;
 use cluster_manager::engine::LeaseSetup;
 use cluster_testkit::internal::run_one;
@@ -219,5 +219,5 @@ impl Run {
 }
 
 fn is_good(world: &EngineWorld, node: usize) -> bool {
-    world.is_running(node) && matches!(world.engine(node).standing(world.now()), Standing::Good { .. })
+    world.is_running(node) && matches!(world.engine(node).standing(world.now()), MajorityStanding::Good { .. })
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use cluster_failure::STANDING_MARGIN;
-use cluster_gossip::{Standing, SwimConfig};
+use cluster_gossip::{MajorityStanding, SwimConfig};
 use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::scenario::PathFault;
 use cluster_testkit::{EngineWorld, WorldConfig};
@@ -241,5 +241,5 @@ impl Watch {
 }
 
 fn is_good(world: &EngineWorld, node: usize) -> bool {
-    matches!(world.engine(node).standing(world.now()), Standing::Good { .. })
+    matches!(world.engine(node).standing(world.now()), MajorityStanding::Good { .. })
 }

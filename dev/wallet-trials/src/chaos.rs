@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_manager::types::{Draws, Seed};
+use cluster_manager::types::{Rng, Seed};
 use outside_tools::postgres::Postgres;
 use outside_tools::processes::Signal;
 use tokio::time::{Instant, sleep};
@@ -23,7 +23,7 @@ const BREAK_CONNECTIONS: &str =
 struct Chaos {
     fleet: Fleet,
     database: Postgres,
-    draws: Draws,
+    draws: Rng,
     /// Of the process that each node runs; `None` if the nodes keep theirs.
     names: Option<BTreeMap<&'static str, String>>,
     stopped: Vec<&'static str>,

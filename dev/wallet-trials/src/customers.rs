@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use cluster_manager::types::{Draws, Seed};
+use cluster_manager::types::{Rng, Seed};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 use wallet::{Account, Command, Outcome};
@@ -110,7 +110,7 @@ impl Customers {
         Ok(format!("{backend}/accounts/{}", self.name(account)))
     }
 
-    async fn shop(&self, mut draws: Draws) -> Result<(), Failure> {
+    async fn shop(&self, mut draws: Rng) -> Result<(), Failure> {
         while !self.are_done.get() {
             sleep(THINKING).await;
             // A fifth of all requests go to one account.
@@ -142,7 +142,7 @@ impl Customers {
         Ok(())
     }
 
-    async fn apply(&self, account: usize, command: &Command, draws: &mut Draws) -> Result<Outcome, Failure> {
+    async fn apply(&self, account: usize, command: &Command, draws: &mut Rng) -> Result<Outcome, Failure> {
         let id = self.requests.replace(self.requests.get() + 1).to_string();
         let sends_twice = draws.below(10) == 0;
         let began = Instant::now();

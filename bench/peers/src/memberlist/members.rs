@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::GOSSIP_TO_THE_DEAD;
 use super::message::{Entry, State};
@@ -39,7 +39,7 @@ impl Members {
     }
 
     /// Adds a node at a random place in the order. It counts as dead until its state is set.
-    pub(super) fn add(&mut self, node: usize, draws: &mut Draws) {
+    pub(super) fn add(&mut self, node: usize, draws: &mut Rng) {
         self.known.resize(self.known.len().max(node + 1), None);
         self.known[node] = Some(Member { state: State::Dead, incarnation: 0, since: Duration::ZERO });
         let place = draws.below(self.order.len() as u64) as usize;
@@ -60,7 +60,7 @@ impl Members {
     }
 
     /// The next node to probe. After the last one, forgets dead nodes and shuffles the order.
-    pub(super) fn next(&mut self, now: Duration, draws: &mut Draws) -> Option<usize> {
+    pub(super) fn next(&mut self, now: Duration, draws: &mut Rng) -> Option<usize> {
         for _ in 0..2 * self.order.len() + 2 {
             if self.next >= self.order.len() {
                 self.reset(now, draws);
@@ -74,7 +74,7 @@ impl Members {
         None
     }
 
-    fn reset(&mut self, now: Duration, draws: &mut Draws) {
+    fn reset(&mut self, now: Duration, draws: &mut Rng) {
         let known = &mut self.known;
         let me = self.me;
         self.order.retain(|node| {
@@ -91,11 +91,11 @@ impl Members {
     }
 
     /// Up to `count` random other nodes that satisfy `such`.
-    pub(super) fn some(&self, draws: &mut Draws, count: usize, such: impl Fn(&Member) -> bool) -> Vec<usize> {
+    pub(super) fn some(&self, draws: &mut Rng, count: usize, such: impl Fn(&Member) -> bool) -> Vec<usize> {
         self.some_of(draws, count, |_, member| such(member))
     }
 
-    pub(super) fn some_of(&self, draws: &mut Draws, count: usize, such: impl Fn(usize, &Member) -> bool) -> Vec<usize> {
+    pub(super) fn some_of(&self, draws: &mut Rng, count: usize, such: impl Fn(usize, &Member) -> bool) -> Vec<usize> {
         let good = |node: usize| self.get(node).is_some_and(|member| such(node, member));
         if self.order.len() < count * 3 {
             let mut all: Vec<usize> = self.order.clone();
@@ -131,7 +131,7 @@ mod tests {
     use cluster_types::Seed;
     use std::collections::BTreeSet;
 
-    fn members(count: usize, draws: &mut Draws) -> Members {
+    fn members(count: usize, draws: &mut Rng) -> Members {
         let mut members = Members::new(0);
         for node in 1..count {
             members.add(node, draws);
@@ -155,7 +155,7 @@ mod tests {
         let mut draws = Seed::new(1).stream();
         let mut members = members(4, &mut draws);
         members.set(2, State::Dead, 1, Duration::ZERO);
-        let round = |members: &mut Members, draws: &mut Draws, s| -> BTreeSet<usize> {
+        let round = |members: &mut Members, draws: &mut Rng, s| -> BTreeSet<usize> {
             (0..8).filter_map(|_| members.next(Duration::from_secs(s), draws)).collect()
         };
         assert_eq!(round(&mut members, &mut draws, 30), BTreeSet::from([1, 3]));

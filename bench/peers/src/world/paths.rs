@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use crate::contender::Links;
 
@@ -33,7 +33,7 @@ const TRIES: u32 = 6;
 
 pub(super) struct Paths {
     links: Links,
-    draws: Draws,
+    draws: Rng,
     /// When the last packet of a path arrives: packets on one path do not overtake each other, as in our engine world.
     last: HashMap<(usize, usize), Duration>,
     deaf: BTreeSet<usize>,

@@ -13,7 +13,7 @@ use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::{Extension, Json};
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{Cluster, LeadError, Leader, NodeId, Roster, StopReason, Term};
 use futures_util::FutureExt as _;
 use futures_util::stream::{self, Stream, StreamExt as _};
@@ -245,7 +245,7 @@ pub(super) async fn set_roster(
     body: Result<Json<RosterBody>, JsonRejection>,
 ) -> Answer<StatusCode> {
     let RosterBody { roster } = json_body(body, r#"{"roster": ["NAME", "OTHER"]}"#)?;
-    cluster.set_roster(Roster::new(roster).map_err(|e| wrong(in_words(&e)))?).map_err(refusal)?;
+    cluster.set_roster(Roster::new(roster).map_err(|e| wrong(display_chain(&e)))?).map_err(refusal)?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -273,6 +273,6 @@ pub(super) async fn recover(
         json_body(body, r#"{"roster": ["NAME"], "stopped": ["LOST"]}"#)?;
     let stopped: Vec<NodeId> = stopped.iter().map(|name| name.parse()).collect::<Result<_, _>>().map_err(wrong)?;
     let recovered =
-        cluster.recover_roster(Roster::new(roster).map_err(|e| wrong(in_words(&e)))?, &stopped, token_floor).await;
+        cluster.recover_roster(Roster::new(roster).map_err(|e| wrong(display_chain(&e)))?, &stopped, token_floor).await;
     recovered.map(|()| StatusCode::NO_CONTENT).map_err(|error| Refused::new(StatusCode::CONFLICT, error))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_manager::cluster::traits::Messenger;
-use cluster_manager::pool::{PeerError, Way, in_words};
+use cluster_manager::pool::{PeerError, Way, display_chain};
 use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, NodeId, TypedRequest};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
@@ -73,7 +73,7 @@ async fn try_path(cluster: &Cluster, to: &NodeId) -> Result<Path, String> {
 pub(super) async fn try_all(messenger: &impl Messenger, agents: Vec<NodeId>) -> Vec<Pair> {
     let of_one = async |agent: NodeId| {
         calls::ask(messenger, &agent, &TryPaths, PATH_TIMEOUT * 2).await.unwrap_or_else(|error| {
-            let path = Path::Blocked { reason: format!("it has not reported its paths: {}", in_words(&error)) };
+            let path = Path::Blocked { reason: format!("it has not reported its paths: {}", display_chain(&error)) };
             vec![Pair { from: messenger.node().to_string(), to: agent.to_string(), path }]
         })
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use cluster_admin::list::List;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{NodeId, Roster};
 
 use super::admin::AdminArgs;
@@ -81,5 +81,5 @@ pub(crate) struct RosterArgs {
 
 /// clap would print the error without its cause.
 fn roster(text: &str) -> Result<Roster, String> {
-    text.parse::<Roster>().map_err(|e| in_words(&e))
+    text.parse::<Roster>().map_err(|e| display_chain(&e))
 }

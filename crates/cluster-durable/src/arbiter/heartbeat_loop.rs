@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::shards::{RenewalStart, ShardGroup, ShardHost};
 use cluster_manager::types::State as MemberState;
 use cluster_manager::{Cluster, MemberInfo};
@@ -93,7 +93,7 @@ impl HeartbeatLoop {
         self.context.state().session.end();
         let last = self.context.state().registration.deregistration();
         if let Err(error) = bounded_by(DEREGISTRATION_TIMEOUT, self.store.arbitrate(&last)).await {
-            tracing::warn!(node = %self.context.node, problem = in_words(&error), "this node's row stays in the store");
+            tracing::warn!(node = %self.context.node, problem = display_chain(&error), "this node's row stays in the store");
         }
     }
 
@@ -231,7 +231,7 @@ impl HeartbeatLoop {
         let backoff = Doubling::new(self.context.timing.least_interval(), self.context.timing.interval());
         let pause = backoff.after(self.retry.map_or(Duration::ZERO, |retry| retry.pause));
         self.retry = Some(Retry { at: Instant::now() + pause, pause });
-        let problem = in_words(error);
+        let problem = display_chain(error);
         if state.store_failure.replace(problem.clone()).is_none() {
             tracing::warn!(node = %self.context.node, problem, "a heartbeat has failed");
         }

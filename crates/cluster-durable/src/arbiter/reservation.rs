@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use cluster_admin::DefaultName;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{Cluster, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -47,7 +47,10 @@ impl Reservation {
     pub(crate) async fn other_name(&mut self, startup: &mut Startup) -> Option<NodeId> {
         startup.reservation = Some(self.id);
         let is_taken = self.is_taken(startup).await.unwrap_or_else(|error| {
-            tracing::debug!(problem = in_words(&error), "the store does not tell whether this host's name is taken");
+            tracing::debug!(
+                problem = display_chain(&error),
+                "the store does not tell whether this host's name is taken"
+            );
             false
         });
         let name = self.default.with_suffix(self.id as u32).filter(|_| is_taken)?;

@@ -5,7 +5,7 @@
 //! A `Refusal` is the owner's answer. A `ShardError` comes from routing or transport, and means that no answer came.
 
 use cluster_manager::Fate;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_shards::ShardError;
 
 use crate::error::DurableError;
@@ -43,9 +43,9 @@ impl From<ShardError> for Miss {
     fn from(error: ShardError) -> Self {
         match error {
             ShardError::Unavailable { reason, .. } => Self::NotApplied(format!("the key has no owner: {reason}")),
-            _ if error.is_overloaded() => Self::Final(DurableError::Overloaded(in_words(&error))),
+            _ if error.is_overloaded() => Self::Final(DurableError::Overloaded(display_chain(&error))),
             _ if error.fate() == Fate::NotSent => Self::Final(error.into()),
-            _ => Self::MaybeApplied(in_words(&error)),
+            _ => Self::MaybeApplied(display_chain(&error)),
         }
     }
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
 use cluster_manager::layers::Layers;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::shards::ArbiterHost;
 use cluster_manager::{Cluster, ProblemKind, ProblemSlot, Severity, WeakCluster};
 use futures_util::future::BoxFuture;
@@ -311,7 +311,7 @@ impl HealthReport {
     }
 
     fn show(&mut self, severity: Severity, error: &dyn std::error::Error) {
-        let problem = in_words(error);
+        let problem = display_chain(error);
         self.awaited.set(severity, format!("the group {:?} waits for its store: {problem}", self.group));
         if problem != self.logged {
             tracing::warn!(group = &*self.group, problem, "durable state waits for its store");

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cluster_admin::{Error, Node, Replica};
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{ClusterBuilder, JoinSeed};
 
 use super::state::NodeState;
@@ -164,7 +164,7 @@ pub async fn start_with(
     };
     let store = store::connect_with(&url, options.lazy()).await.map_err(|error| {
         let is_invalid = StoreError::find(&error).is_some_and(|cause| cause.kind() == StoreErrorKind::Invalid);
-        if is_invalid { Replica::invalid(&in_words(&error)) } else { Replica::failed(&in_words(&error)) }
+        if is_invalid { Replica::invalid(&display_chain(&error)) } else { Replica::failed(&display_chain(&error)) }
     })?;
     let node = match (store::place_of(&url), replica.has_credentials()) {
         (Place::File(path), false) => replica.start_locally(&PathBuf::from(path + ".token"), change).await?,

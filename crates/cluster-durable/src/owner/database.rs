@@ -22,7 +22,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use cluster_manager::Cluster;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::types::sync::Mutex;
 use cluster_sites::planted;
 use tokio::time::Instant;
@@ -150,7 +150,7 @@ impl Database {
     /// Records the end of a call. If the call has failed, this reports the problem and returns its text.
     pub(crate) fn note(&self, what: &str, began: Instant, error: Option<&io::Error>) -> Option<String> {
         self.latency_ms.store(millis(began.elapsed()), Ordering::Relaxed);
-        let problem = error.map(|error| format!("the store cannot {what}: {}", in_words(error)));
+        let problem = error.map(|error| format!("the store cannot {what}: {}", display_chain(error)));
         self.responsiveness().handle_call(Instant::now(), began.elapsed(), problem.as_deref());
         if error.is_some_and(is_timeout) {
             self.responsiveness().doubt_large_calls();
@@ -291,7 +291,7 @@ impl Database {
         let selection = Selection { wants_heads: true, ..selection };
         // The call may wait behind an operator's, so its time says nothing of the store.
         let selected = bounded(self.store.messages(self.group, &selection)).await.map_err(|error| {
-            let problem = format!("the store cannot list failing messages: {}", in_words(&error));
+            let problem = format!("the store cannot list failing messages: {}", display_chain(&error));
             self.monitor.report(Problem::StoreFails, &problem);
             CallError { problem, is_timeout: is_timeout(&error) }
         })?;

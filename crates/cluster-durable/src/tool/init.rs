@@ -10,7 +10,7 @@
 use std::io;
 use std::time::Duration;
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use tokio::time::{Instant, sleep};
 
 use super::archive::{Archive, Purpose};
@@ -70,7 +70,7 @@ async fn open_once_started(url: &str, purpose: Purpose) -> io::Result<Archive> {
         match Archive::open("store", url, purpose).await {
             Err(error) if may_be_starting(&error) && Instant::now() < give_up => {
                 if !std::mem::replace(&mut has_said, true) {
-                    let problem = passwords::hidden(&in_words(&error));
+                    let problem = passwords::hidden(&display_chain(&error));
                     say(&format!("waiting for up to {START_TIMEOUT:?} for the database: {problem}"));
                 }
                 sleep(ATTEMPT_INTERVAL).await;

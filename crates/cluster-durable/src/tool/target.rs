@@ -10,7 +10,7 @@
 
 use std::io;
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 
 use super::archive::{Archive, Purpose};
 use super::failed;
@@ -26,7 +26,7 @@ pub(super) async fn open(source: &Archive, id: MoveId, url: &str, purpose: Purpo
     let target = Archive::open("target", url, purpose).await.map_err(|error| {
         match StoreError::find(&error).map(StoreError::kind) {
             None | Some(StoreErrorKind::Invalid | StoreErrorKind::Schema) => {
-                failed(format!("{}; check --to, or {IF_LOST}", in_words(&error)))
+                failed(format!("{}; check --to, or {IF_LOST}", display_chain(&error)))
             }
             Some(_) => error,
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_durable::store::{Store as _, Tables};
 use cluster_durable::{Durable, DurableError, Entity, Turn};
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{Channel, Fate, HandlerError};
 use cluster_testkit::{SimStore, StoreFault};
 use serde::{Deserialize, Serialize};
@@ -105,7 +105,7 @@ fn what_a_later_version_has_written_waits_for_that_version() {
 
 #[test]
 fn another_number_of_shards_is_refused() {
-    let error = in_words(&Fleet::new().start_with(2, Texts::<1>, 5).unwrap_err());
+    let error = display_chain(&Fleet::new().start_with(2, Texts::<1>, 5).unwrap_err());
     assert!(error.contains("\"texts\" with 4 shards, not 5"), "{error}");
 }
 

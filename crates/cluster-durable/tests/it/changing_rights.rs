@@ -1,7 +1,7 @@
 //! A right that changes while a store connects to a real PostgreSQL, between each two of its requests in turn.
 
 use cluster_durable::{DurableError, store};
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
@@ -61,7 +61,7 @@ async fn errors_by_request(server: &Postgres, url: &str, reset: &str, change: &s
         let (outcome, has_changed) = connect_with_change_before(request, change, server, url).await;
         let stray_tables = server.sql("SELECT count(*) FROM pg_tables WHERE schemaname = 'public'").await.unwrap();
         assert_eq!(stray_tables, "0", "{change} before request {request}");
-        errors.push(outcome.err().map(|error| in_words(&error)));
+        errors.push(outcome.err().map(|error| display_chain(&error)));
         if !has_changed {
             return errors;
         }

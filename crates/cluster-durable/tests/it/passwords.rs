@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use cluster_durable::Settings;
 use cluster_durable::store::{self, Now, Options, Store, StoreError, StoreErrorKind};
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use futures_util::future::try_join_all;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
@@ -139,7 +139,7 @@ async fn a_password_file_is_read_as_any_editor_saves_it_and_is_named_if_it_is_wr
         let url = format!("{}&user=app&{option}={}/saved", server.url(), server.host().display());
         match (store::connect(&url).await.map(drop), complaint) {
             (Ok(()), None) => {}
-            (Err(error), Some(words)) if in_words(&error).contains(words) => {}
+            (Err(error), Some(words)) if display_chain(&error).contains(words) => {}
             (outcome, _) => panic!("{option} with {content:?}: {outcome:?}"),
         }
     }

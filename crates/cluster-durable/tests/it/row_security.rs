@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster_durable::store::{
     self, Commit, Group, Heartbeat, Lookup, Message, Now, Position, Receipt, Selection, Store, check_conformance,
 };
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 
@@ -34,7 +34,7 @@ fn admit((command, table): (&str, &str)) -> String {
 
 #[track_caller]
 fn assert_names<T>(outcome: io::Result<T>, table: &str, case: &str) {
-    let error = in_words(&outcome.err().unwrap_or_else(|| panic!("{case}: no error for {table}")));
+    let error = display_chain(&outcome.err().unwrap_or_else(|| panic!("{case}: no error for {table}")));
     assert!(error.contains(&format!("row-level security closes table {table}")), "{case}: {error}");
 }
 

@@ -7,7 +7,7 @@ use std::{fs, io};
 use cluster_durable::store::{
     self, Bytes, Commit, Found, Group, Lookup, Message, Now, Position, Scan, Scans, Store, Tables, check_conformance,
 };
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_testkit::{SimStore, StaleServer};
 use futures_util::future::try_join_all;
 
@@ -33,7 +33,7 @@ pub(crate) async fn first_due(store: &dyn Store, group: Group, shard: u32) -> io
 }
 
 pub(crate) async fn refusal(url: &str) -> String {
-    in_words(&store::connect(url).await.err().unwrap_or_else(|| panic!("{url} was accepted")))
+    display_chain(&store::connect(url).await.err().unwrap_or_else(|| panic!("{url} was accepted")))
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,7 +15,7 @@ mod stand_ins;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{ClusterName, Instant, NodeId, Seed};
 
 use super::ProbePlan;
@@ -60,7 +60,7 @@ pub struct RingPlan {
     neighbours: BTreeSet<NodeId>,
     turns: Turns,
     settle_at: Option<Instant>,
-    draws: Draws,
+    draws: Rng,
 }
 
 impl RingPlan {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Instant, NodeId, Seed};
 
 use super::ProbePlan;
@@ -23,7 +23,7 @@ pub struct RoundRobinPlan {
     round: Vec<NodeId>,
     next: Instant,
     changed: bool,
-    draws: Draws,
+    draws: Rng,
 }
 
 impl RoundRobinPlan {

@@ -11,7 +11,7 @@ pub(super) mod timers;
 use std::sync::Arc;
 
 use cluster_failure::LocalHealth;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Claim, Instant, Metadata, Seed};
 
 use super::known::clocks::WallClock;
@@ -68,7 +68,7 @@ pub(super) struct Shared {
     pub(super) links: Links,
     pub(super) timers: Timers,
     pub(super) outbox: Outbox,
-    pub(super) draws: Draws,
+    pub(super) draws: Rng,
     pub(super) stats: SwimStats,
 }
 

@@ -2,7 +2,7 @@
 
 use cluster_gossip::swim::Prejoined;
 use cluster_gossip::wire::DatagramKind::{Nack, Ping, PingReq};
-use cluster_gossip::{Output, Probing, Standing, SwimConfig};
+use cluster_gossip::{MajorityStanding, Output, Probing, SwimConfig};
 use cluster_types::{Instant, Seed, State};
 
 use crate::hand::{BOOT_MS, Hand, Log, alive, ms, node, raised, state};
@@ -154,7 +154,7 @@ fn standing_ends_while_more_than_a_third_are_newly_in_doubt() {
                 hand.hear(x, &[]);
                 hand.record(1_000, &all);
             }
-            matches!(hand.swim.standing(hand.now), Standing::Good { .. })
+            matches!(hand.swim.standing(hand.now), MajorityStanding::Good { .. })
         };
         assert!(pass(hand, 14));
         strangers(hand, x)[..110].iter().for_each(|far| hand.hear(x, &[state(raised(alive(far), 1), State::Suspect)]));

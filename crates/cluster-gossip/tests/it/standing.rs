@@ -1,6 +1,6 @@
 //! A node's own standing: what it asks for, and what ends and restores it.
 
-use cluster_gossip::Standing;
+use cluster_gossip::MajorityStanding;
 use cluster_gossip::wire::DatagramKind::{Ack, Ping};
 use cluster_types::{Claim, Life, NodeId, State};
 
@@ -10,12 +10,12 @@ const PEERS: [&str; 6] = ["a", "b", "c", "d", "e", "x"];
 
 /// For how many more milliseconds the standing is good, and its epoch.
 fn good(hand: &Hand) -> Option<(u128, u64)> {
-    let Standing::Good { until, epoch } = hand.swim.standing(hand.now) else { return None };
+    let MajorityStanding::Good { until, epoch } = hand.swim.standing(hand.now) else { return None };
     Some((until.since(hand.now).as_millis(), epoch))
 }
 
 fn accusers(hand: &Hand) -> Vec<NodeId> {
-    if let Standing::Suspected { by } = hand.swim.standing(hand.now) { by } else { Vec::new() }
+    if let MajorityStanding::Suspected { by } = hand.swim.standing(hand.now) { by } else { Vec::new() }
 }
 
 fn keeping(for_ms: u64) -> Hand {
@@ -76,8 +76,8 @@ fn an_answer_counts_from_the_first_ping_of_its_round() {
     hand.receive("x", Ack, pings[1].1, None, &[]);
     hand.record(1_000, &[]);
     let until = pings[0].0 + hand.swim.config().budget.standing_term();
-    assert!(matches!(hand.swim.standing(hand.now), Standing::Good { until: at, .. } if at == until));
-    assert_eq!(hand.swim.standing(until), Standing::Isolated { since: until });
+    assert!(matches!(hand.swim.standing(hand.now), MajorityStanding::Good { until: at, .. } if at == until));
+    assert_eq!(hand.swim.standing(until), MajorityStanding::Isolated { since: until });
 }
 
 #[test]

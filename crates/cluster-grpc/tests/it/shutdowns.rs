@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::types::Seed;
-use cluster_manager::types::seed::Draws;
+use cluster_manager::types::seed::Rng;
 use cluster_sites::internal::Bug;
 use cluster_testkit::net::{Bandwidth, Latency};
 use cluster_testkit::simulation::SEED_VARIABLE;
@@ -32,12 +32,12 @@ struct Application {
     cut_at: Option<Duration>,
 }
 
-fn pick<T: Copy>(draws: &mut Draws, among: &[T]) -> T {
+fn pick<T: Copy>(draws: &mut Rng, among: &[T]) -> T {
     among[draws.below(among.len() as u64) as usize]
 }
 
 /// Up to 4 s, with every order of magnitude as likely, so that it meets every stage of fast and slow work.
-fn moment(draws: &mut Draws) -> Duration {
+fn moment(draws: &mut Rng) -> Duration {
     Duration::from_millis((12.0 * draws.fraction()).exp2() as u64 - 1)
 }
 

@@ -16,7 +16,7 @@ use crate::error::RESERVED;
 use crate::expiry::authority_warning;
 use crate::files::{file_error, read};
 use crate::words::rounded;
-use crate::{CertificateFacts, Fingerprint, PkiError, Role, date, default_provider, encoded, in_words};
+use crate::{CertificateFacts, Fingerprint, PkiError, Role, date, default_provider, display_chain, encoded};
 
 /// One certificate and its state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -145,7 +145,9 @@ impl Pki {
             let problem = match revoked.holds(&holder) || chains.as_ref().is_ok_and(|by| is_revoked(by, &chain, unix_s))
             {
                 true => Some(REVOKED.to_owned()),
-                false if self.path(&holder, "key").exists() => self.check(holder, unix_s).err().map(|e| in_words(&e)),
+                false if self.path(&holder, "key").exists() => {
+                    self.check(holder, unix_s).err().map(|e| display_chain(&e))
+                }
                 false => None,
             };
             reports.push(CertificateReport { problem: report.problem.or(problem), ..report });

@@ -20,7 +20,7 @@ use crate::config::{ClusterConfig, FileError, Profile};
 use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::joining::address_search::{AddressSearch, Found};
-use crate::joining::join::{Seed, SeedError};
+use crate::joining::join::{JoinSeed, SeedError};
 use crate::machine::clock::unix_ms;
 use crate::machine::host::Host;
 use crate::report::layers::Layers;
@@ -61,13 +61,13 @@ pub struct ClusterBuilder {
     revoked: Revoked,
     source: Option<Arc<dyn CredentialsSource>>,
     state: Option<PathBuf>,
-    seeds: Option<Result<Vec<Seed>, SeedError>>,
+    seeds: Option<Result<Vec<JoinSeed>, SeedError>>,
     /// Whether a node without seeds joins through its state file.
     rejoins: bool,
     /// Whether the node may be one of production. Its constructor decides that, so that no setting can.
     is_deployed: bool,
     /// If the node is to find its address: what to route to, besides the seeds.
-    towards: Option<Vec<Seed>>,
+    towards: Option<Vec<JoinSeed>>,
     found_ip: Option<Found>,
     /// Why the metadata is invalid; reported by the start.
     metadata_error: Option<MetadataError>,
@@ -278,7 +278,7 @@ impl ClusterBuilder {
     }
 
     /// Joins by itself from the start, through these seeds and the members in its [state file](Self::state), as
-    /// [`Cluster::join_retrying`] does. Each is an address or a name, with the [default port](Seed::DEFAULT_PORT) unless
+    /// [`Cluster::join_retrying`] does. Each is an address or a name, with the [default port](JoinSeed::DEFAULT_PORT) unless
     /// it has one. This node may be among them, so all nodes can share one list. The start does not wait for the
     /// join: [`Cluster::ready`] does.
     ///
@@ -299,7 +299,7 @@ impl ClusterBuilder {
     /// not throttle the CPU of the seeds. A larger cluster needs no higher limit on open files.
     #[must_use]
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
-        self.seeds = Some(seeds.into_iter().map(|seed| Seed::with_default_port(&seed.to_string())).collect());
+        self.seeds = Some(seeds.into_iter().map(|seed| JoinSeed::with_default_port(&seed.to_string())).collect());
         self
     }
 
@@ -324,7 +324,7 @@ impl ClusterBuilder {
     /// reports this once the node has met a member. The node recognises a floating IPv6 address only if that is a
     /// seed's address and a /128. Outside Linux, it can also advertise a temporary IPv6 address.
     #[must_use]
-    pub fn find_address(mut self, towards: impl IntoIterator<Item = Seed>) -> Self {
+    pub fn find_address(mut self, towards: impl IntoIterator<Item = JoinSeed>) -> Self {
         self.towards.get_or_insert_default().extend(towards);
         self
     }

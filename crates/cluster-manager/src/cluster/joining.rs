@@ -10,7 +10,7 @@ use tracing::Instrument;
 use super::Cluster;
 use crate::driver::Command;
 use crate::error::JoinError;
-use crate::joining::join::{JoinReport, Seed as JoinSeed};
+use crate::joining::join::{JoinReport, JoinSeed};
 use crate::problem::Severity;
 use crate::state::state_file::Remembered;
 

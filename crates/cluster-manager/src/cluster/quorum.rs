@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use cluster_pool::{ConnectionManager, Reply, Request, Spawner, TypedRequest, in_words};
+use cluster_pool::{ConnectionManager, Reply, Request, Spawner, TypedRequest, display_chain};
 use cluster_types::NodeId;
 use cluster_types::sync::Mutex;
 use futures_util::future::BoxFuture;
@@ -317,7 +317,7 @@ fn len_of(request: &Request) -> usize {
 fn reasons<T>(failed: &[Outcome<T>]) -> String {
     let reason = |(node, outcome): &Outcome<T>| match outcome {
         Ok(_) => format!("{node}: its reply does not count"),
-        Err(error) => format!("{node}: {}", in_words(error)),
+        Err(error) => format!("{node}: {}", display_chain(error)),
     };
     format!("too many replicas have failed ({})", Vec::from_iter(failed.iter().map(reason)).join("; "))
 }

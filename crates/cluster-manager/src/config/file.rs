@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cluster_failure::{BackoffConfig, BreakerConfig, ConfigError, Jitter, PauseBudget};
 use cluster_lease::Roster;
-use cluster_pool::in_words;
+use cluster_pool::display_chain;
 use cluster_pool::input::without_tokens;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -19,7 +19,7 @@ pub use super::choices::{CongestionSetting, OverTcpSetting, OverflowSetting};
 use super::readiness::Readiness;
 pub use super::units::{Size, Span};
 use super::{ClusterConfig, InvalidConfig, Profile};
-use crate::joining::join::Seed;
+use crate::joining::join::JoinSeed;
 #[doc(hidden)]
 pub use address::Address;
 #[doc(hidden)]
@@ -392,7 +392,7 @@ impl ClusterConfig {
         if let Some(profile) = file.profile {
             profile.apply(self);
         }
-        self.bind = file.bind.map_or(self.bind, |addr| addr.or_port(Seed::DEFAULT_PORT));
+        self.bind = file.bind.map_or(self.bind, |addr| addr.or_port(JoinSeed::DEFAULT_PORT));
         let port = self.bind.port();
         if port == 0 && [file.advertise, file.advertise_also].into_iter().flatten().any(|addr| !addr.has_port) {
             return Err(syntax("an advertised address needs a port: give it one, or set `bind`".to_owned()));
@@ -402,7 +402,7 @@ impl ClusterConfig {
         self.expect = file.expect.or(self.expect);
         self.readiness = file.readiness.unwrap_or(self.readiness);
         if let Some(voters) = file.roster {
-            let roster = Roster::new(voters.all()).map_err(|e| syntax(format!("roster: {}", in_words(&e))))?;
+            let roster = Roster::new(voters.all()).map_err(|e| syntax(format!("roster: {}", display_chain(&e))))?;
             self.roster = Some(roster);
         }
         let zone = file.zone.map(|zone| ("zone".to_owned(), zone));

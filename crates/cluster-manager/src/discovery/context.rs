@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use cluster_gossip::SharedNodeRegistry;
 use cluster_pool::{Spawner, WeakPool};
-use cluster_types::{Claim, Seed as RandomSeed};
+use cluster_types::{Claim, Seed};
 use futures_util::future::join_all;
 use tokio::sync::mpsc;
 
 use crate::driver::Command;
 use crate::joining::address::OwnAddrs;
-use crate::joining::join::Seed;
+use crate::joining::join::JoinSeed;
 use crate::joining::lookups::Lookups;
 use crate::machine::clock::Clock;
 
@@ -36,7 +36,7 @@ pub(crate) struct SearchContext {
     pub(crate) commands: mpsc::WeakSender<Command>,
     pub(crate) spawner: Arc<dyn Spawner>,
     pub(crate) clock: Clock,
-    pub(crate) seed: RandomSeed,
+    pub(crate) seed: Seed,
 }
 
 /// The addresses that an answer leads to.
@@ -62,12 +62,12 @@ impl SearchContext {
     }
 
     /// Returns all addresses in an answer. All names are resolved at the same time.
-    pub(super) async fn places(&self, seeds: Vec<Seed>) -> Places {
+    pub(super) async fn places(&self, seeds: Vec<JoinSeed>) -> Places {
         let (mut places, mut names) = (BTreeSet::new(), BTreeSet::new());
         for seed in seeds {
             match seed {
-                Seed::Addr(addr) => drop(places.insert(addr)),
-                Seed::Name(name) => drop(names.insert(name)),
+                JoinSeed::Addr(addr) => drop(places.insert(addr)),
+                JoinSeed::Name(name) => drop(names.insert(name)),
             }
         }
         let mut left_out = names.len().saturating_sub(NAMES_MAX);

@@ -12,7 +12,7 @@ use hickory_resolver::proto::rr::{RData, RecordType};
 
 use super::name_servers::{Miss, NameServers};
 use super::{Discovery, DiscoveryError};
-use crate::joining::join::Seed;
+use crate::joining::join::JoinSeed;
 
 /// The number of targets of one SRV record that are resolved: a name server may return any number.
 const TARGETS_MAX: usize = 256;
@@ -106,7 +106,7 @@ impl DnsDiscovery {
     /// Queries both record types, since a name may have only one of them. An empty result is only returned if both
     /// queries say that the name has no records: a failed query proves nothing, and a name that does not exist is most
     /// likely a typo.
-    async fn addresses_of(&self, name: &str, port: u16) -> Result<Vec<Seed>, DiscoveryError> {
+    async fn addresses_of(&self, name: &str, port: u16) -> Result<Vec<JoinSeed>, DiscoveryError> {
         let resolver = self.resolver()?;
         let (v4, v6) = tokio::join!(resolver.lookup(name, RecordType::A), resolver.lookup(name, RecordType::AAAA));
         let (mut found, mut failure) = (Vec::new(), None);
@@ -124,7 +124,7 @@ impl DnsDiscovery {
         }
         match failure {
             Some(failure) if found.is_empty() => Err(failure),
-            _ => Ok(found.into_iter().map(|ip| Seed::Addr(SocketAddr::new(ip, port))).collect()),
+            _ => Ok(found.into_iter().map(|ip| JoinSeed::Addr(SocketAddr::new(ip, port))).collect()),
         }
     }
 }
@@ -138,7 +138,7 @@ impl Discovery for DnsDiscovery {
         }
     }
 
-    async fn find(&self) -> Result<Vec<Seed>, DiscoveryError> {
+    async fn find(&self) -> Result<Vec<JoinSeed>, DiscoveryError> {
         let found = self.look().await;
         if !found.as_ref().is_ok_and(|found| !found.is_empty()) {
             *self.resolver.lock() = None;
@@ -152,7 +152,7 @@ impl Discovery for DnsDiscovery {
 }
 
 impl DnsDiscovery {
-    async fn look(&self) -> Result<Vec<Seed>, DiscoveryError> {
+    async fn look(&self) -> Result<Vec<JoinSeed>, DiscoveryError> {
         let name = match &self.asked {
             Asked::Addresses { name, port } => return self.addresses_of(name, *port).await,
             Asked::Services { name } => name,

@@ -7,13 +7,13 @@ use async_trait::async_trait;
 use cluster_pool::input;
 
 use super::{Discovery, DiscoveryError};
-use crate::joining::join::Seed;
+use crate::joining::join::JoinSeed;
 
 /// A longer file is not a list of seeds, in MiB.
 const FILE_MIB_MAX: u64 = 1;
 
 /// Reads a file every two seconds. This notices every change, even a symbolic link with a new target, or a change on a
-/// network disk. Each line is an address or a name, with the [default port](Seed::DEFAULT_PORT) unless it has one;
+/// network disk. Each line is an address or a name, with the [default port](JoinSeed::DEFAULT_PORT) unless it has one;
 /// `#` starts a comment. If any line is invalid, the whole file is rejected, because it may be half written.
 /// To keep a node from reading a half-written file, write a new file and rename it over the old one. The file may have
 /// up to 1 MiB.
@@ -41,7 +41,7 @@ impl FileDiscovery {
         DiscoveryError::Unavailable { what: self.describe(), reason: reason.to_string() }
     }
 
-    fn parse(&self, bytes: &[u8]) -> Result<Vec<Seed>, DiscoveryError> {
+    fn parse(&self, bytes: &[u8]) -> Result<Vec<JoinSeed>, DiscoveryError> {
         let text = input::text(bytes).map_err(|e| self.unavailable(e))?;
         let wrong = |line, source| match input::may_hold_key(&text) {
             true => {
@@ -51,7 +51,7 @@ impl FileDiscovery {
         };
         // A line of a key may look like a name, and would be sent to the name servers.
         let may_be_secret = input::may_hold_key(&text) || input::is_hexadecimal_secret(&text);
-        let read = if may_be_secret { str::parse } else { Seed::with_default_port };
+        let read = if may_be_secret { str::parse } else { JoinSeed::with_default_port };
         input::entries(&text).map(|(line, entry)| read(entry).map_err(|source| wrong(line, source))).collect()
     }
 }
@@ -62,7 +62,7 @@ impl Discovery for FileDiscovery {
         format!("file {}", self.path.display())
     }
 
-    async fn find(&self) -> Result<Vec<Seed>, DiscoveryError> {
+    async fn find(&self) -> Result<Vec<JoinSeed>, DiscoveryError> {
         let path = self.path.clone();
         // Read on a separate thread, so that a disk that hangs cannot block the node.
         let read = tokio::task::spawn_blocking(move || input::read(&path, FILE_MIB_MAX));
@@ -87,9 +87,9 @@ mod tests {
         assert!(missing.contains("seeds: No such file"), "{missing}");
         std::fs::write(&path, "# ours\n10.0.0.1\n\n  db-1.internal:7946  # the old one\n").unwrap();
         let found = discovery.find().await.unwrap();
-        assert_eq!(found, ["10.0.0.1:7946", "db-1.internal:7946"].map(|s| s.parse::<Seed>().unwrap()));
+        assert_eq!(found, ["10.0.0.1:7946", "db-1.internal:7946"].map(|s| s.parse::<JoinSeed>().unwrap()));
         std::fs::write(&path, "10.0.0.1:7946\n10.0.0\n").unwrap();
-        let wrong = cluster_pool::in_words(&discovery.find().await.unwrap_err());
+        let wrong = cluster_pool::display_chain(&discovery.find().await.unwrap_err());
         assert!(wrong.contains("seeds line 2 needs to be corrected: \"10.0.0\" is not a valid seed"), "{wrong}");
         std::fs::write(&path, "#".repeat(1024 * 1024 + 1)).unwrap();
         assert!(discovery.find().await.unwrap_err().to_string().contains("longer than 1 MiB"));
@@ -104,7 +104,7 @@ mod tests {
         let wide: Vec<u8> = "\u{feff}a:1\r\nb:2\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for saved in [&b"\xef\xbb\xbfa:1\nb:2\n"[..], b"# ours\ra:1\rb:2\r", b"a:1 # K\xf6ln\nb:2", &wide] {
             let found = FileDiscovery::new("seeds").parse(saved).unwrap();
-            assert_eq!(found, ["a:1", "b:2"].map(|seed| Seed::Name(seed.into())), "{saved:?}");
+            assert_eq!(found, ["a:1", "b:2"].map(|seed| JoinSeed::Name(seed.into())), "{saved:?}");
         }
     }
 }

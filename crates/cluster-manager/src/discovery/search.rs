@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::{Backoff, BackoffConfig, Jitter};
-use cluster_pool::in_words;
-use cluster_types::Seed as RandomSeed;
+use cluster_pool::display_chain;
+use cluster_types::Seed;
 use cluster_types::sync::Mutex;
 use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
@@ -19,7 +19,7 @@ use super::seed_watch::SeedWatch;
 use super::unknown_addrs::UnknownAddresses;
 use super::{Discovery, DiscoveryError};
 use crate::driver::{Command, Whereabouts};
-use crate::joining::join::{Seed, Watched};
+use crate::joining::join::{JoinSeed, Watched};
 use crate::report::health::{DiscoveryStatus, NameFailure};
 
 /// The timeout of one query.
@@ -84,7 +84,7 @@ impl Searches {
     }
 
     /// Looks at these seeds again from now on.
-    pub(crate) fn watch(&self, seeds: &[Seed]) {
+    pub(crate) fn watch(&self, seeds: &[JoinSeed]) {
         self.seeds.add(seeds.iter().cloned());
     }
 
@@ -115,7 +115,7 @@ struct Search {
 }
 
 impl Search {
-    async fn run(mut self, seed: RandomSeed) {
+    async fn run(mut self, seed: Seed) {
         let period = self.discovery.period().clamp(PERIOD_MIN, Duration::from_secs(24 * 60 * 60));
         let backoff_to = |max: Duration| {
             let config = BackoffConfig::new(ALONE_FIRST.min(max), max, Jitter::Equal);
@@ -170,9 +170,9 @@ impl Search {
         if !offered.is_empty() {
             tracing::debug!(?offered, "found by a discovery");
             self.offered.extend(&offered);
-            self.context.send(Command::Discovered { seeds: offered.into_iter().map(Seed::Addr).collect() }).await;
+            self.context.send(Command::Discovered { seeds: offered.into_iter().map(JoinSeed::Addr).collect() }).await;
         }
-        let gone: Vec<Seed> = self.offered.difference(&places).copied().map(Seed::Addr).collect();
+        let gone: Vec<JoinSeed> = self.offered.difference(&places).copied().map(JoinSeed::Addr).collect();
         // A name that could not be resolved may still stand for them.
         if !gone.is_empty() && (is_complete || gone.len() > ADDRESSES_MAX) {
             self.offered.retain(|addr| places.contains(addr));
@@ -181,7 +181,7 @@ impl Search {
     }
 
     /// Queries the discovery. It is the user's code, so a panic in it counts as a failed query.
-    async fn ask(&self) -> Result<Vec<Seed>, DiscoveryError> {
+    async fn ask(&self) -> Result<Vec<JoinSeed>, DiscoveryError> {
         let unavailable = |reason: String| DiscoveryError::Unavailable { what: self.what(), reason };
         let finding = AssertUnwindSafe(async { self.discovery.find().await }).catch_unwind();
         match tokio::time::timeout(FIND_TIMEOUT, finding).await {
@@ -196,7 +196,7 @@ impl Search {
     }
 
     fn note_failure(&self, error: &DiscoveryError) {
-        let words = in_words(error);
+        let words = display_chain(error);
         let mut status = self.status.lock();
         status.failures += 1;
         let is_news = status.last_error.as_ref() != Some(&words);

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 
 use super::context::SearchContext;
 use crate::driver::{Command, Whereabouts};
-use crate::joining::join::Seed;
+use crate::joining::join::JoinSeed;
 
 /// The first pause after a change, and the one that it doubles to. With the jitter, a lookup and a handshake, a
 /// change is found within 30 s.
@@ -68,16 +68,16 @@ impl SeedWatch {
         }
     }
 
-    fn seeds(&self) -> Vec<Seed> {
+    fn seeds(&self) -> Vec<JoinSeed> {
         let mut seeds = self.told.seeds.all();
-        seeds.extend(self.told.absentees.places().into_iter().map(Seed::Addr));
+        seeds.extend(self.told.absentees.places().into_iter().map(JoinSeed::Addr));
         seeds
     }
 
     /// A seed that refuses this node may be mended at any time. A stranger at an absent member's address stays one.
     fn pause_max(&self, addr: SocketAddr) -> Duration {
         let is_remembered = self.told.absentees.places().contains(&addr);
-        if is_remembered && !self.told.seeds.all().contains(&Seed::Addr(addr)) { STRANGER_PAUSE_MAX } else { PAUSE }
+        if is_remembered && !self.told.seeds.all().contains(&JoinSeed::Addr(addr)) { STRANGER_PAUSE_MAX } else { PAUSE }
     }
 
     async fn look(&mut self, is_early: bool) {
@@ -91,7 +91,7 @@ impl SeedWatch {
         for (addr, answer) in due.into_iter().zip(answers) {
             let newcomer = answer.as_ref().ok().filter(|hello| !hello.draining && !self.knows(hello));
             // Its own address first of all: the seed may lead a dial to another node again.
-            found.extend(newcomer.into_iter().flat_map(|hello| [hello.addr, addr]).map(Seed::Addr));
+            found.extend(newcomer.into_iter().flat_map(|hello| [hello.addr, addr]).map(JoinSeed::Addr));
             self.note(addr, &answer);
         }
         if !found.is_empty() {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Instant, Seed};
 
 /// The number of addresses tried at once: a quarter of the dials that a pool allows in flight.
@@ -17,7 +17,7 @@ const AGAIN_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct UnknownAddresses {
-    draws: Draws,
+    draws: Rng,
     /// How often each address was tried, and when it may be tried again.
     tried: BTreeMap<SocketAddr, (u32, Instant)>,
 }

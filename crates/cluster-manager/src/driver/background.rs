@@ -10,7 +10,7 @@ use cluster_types::NodeId;
 use cluster_types::limits::CONTROL_FRAME_LEN_MAX;
 
 use super::Driver;
-use crate::joining::join::Seed;
+use crate::joining::join::JoinSeed;
 
 /// A request to a peer fails if it is not answered within this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -68,7 +68,8 @@ impl Driver {
                 found = lookups.resolve(&name, timeout) => found,
                 () = resolved.closed() => return,
             };
-            let found = found.map_err(|why| name.parse::<Seed>().map_or_else(|invalid| invalid.to_string(), |_| why));
+            let found =
+                found.map_err(|why| name.parse::<JoinSeed>().map_or_else(|invalid| invalid.to_string(), |_| why));
             // As below.
             let _ = resolved.send((name, found)).await;
         })));

@@ -8,7 +8,7 @@ use cluster_types::{Instant, MetadataError, NodeId};
 use tokio::sync::oneshot;
 
 use super::metadata_change::MetadataChange;
-use crate::joining::join::{JoinReport, Seed};
+use crate::joining::join::{JoinReport, JoinSeed};
 use crate::report::health::Health;
 
 /// The number of commands that may wait for the loop. They are rare and short; further callers wait.
@@ -18,17 +18,17 @@ pub(crate) const COMMANDS_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) enum Command {
     Join {
-        seeds: Vec<Seed>,
+        seeds: Vec<JoinSeed>,
         retry: bool,
         done: oneshot::Sender<JoinReport>,
     },
     /// A discovery has found these addresses.
     Discovered {
-        seeds: Vec<Seed>,
+        seeds: Vec<JoinSeed>,
     },
     /// A discovery no longer names these addresses.
     Withdrawn {
-        seeds: Vec<Seed>,
+        seeds: Vec<JoinSeed>,
     },
     /// A discovery that had no answer before has ended a query, and has passed on what it found.
     Queried {

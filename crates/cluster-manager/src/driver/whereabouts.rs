@@ -7,7 +7,7 @@ use cluster_pool::{DialError, HelloError, Link};
 use cluster_types::{JoinFailure, NodeId};
 
 use crate::engine::Engine;
-use crate::joining::join::{Seed, SeedFailure, Watched};
+use crate::joining::join::{JoinSeed, SeedFailure, Watched};
 use crate::state::absentees::Absentees;
 
 /// Both are shared with the task that looks at them again.
@@ -32,14 +32,15 @@ impl Whereabouts {
         if outcome.is_ok() {
             self.seeds.note_answer(addr);
         }
-        self.seeds.add(is_translated.then_some(Seed::Addr(addr)));
+        self.seeds.add(is_translated.then_some(JoinSeed::Addr(addr)));
     }
 
     /// Takes a member out of the state file, and stops waiting for it unless it is a seed. Returns whether it was known
     /// from that file only.
     pub(super) fn forget(&self, node: &NodeId, engine: &mut Engine) -> bool {
         let Some(member) = self.absentees.forget(node) else { return false };
-        let places: Vec<Seed> = member.places().map(Seed::Addr).filter(|seed| !self.seeds.contains(seed)).collect();
+        let places: Vec<JoinSeed> =
+            member.places().map(JoinSeed::Addr).filter(|seed| !self.seeds.contains(seed)).collect();
         engine.stop_awaiting(node, &places);
         true
     }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use cluster_types::NodeId;
 
 use crate::joining::address::OwnAddrs;
-use crate::joining::join::Seed;
+use crate::joining::join::JoinSeed;
 
 /// The number of seeds that are remembered as leading to this node. It waits for any others.
 const MIRRORS_MAX: usize = 256;
@@ -20,7 +20,7 @@ pub(super) struct Awaited {
     /// Members from the state file whose address this node has now. They are somewhere else.
     pub(super) displaced: Vec<NodeId>,
     /// Seeds that have led to this node through a translation, which may lead others to other nodes.
-    mirrors: BTreeSet<Seed>,
+    mirrors: BTreeSet<JoinSeed>,
 }
 
 impl Awaited {
@@ -34,23 +34,23 @@ impl Awaited {
         self.own.contains(addr) || addr.ip().is_loopback()
     }
 
-    pub(super) fn note_mirrors(&mut self, seeds: Vec<Seed>) {
+    pub(super) fn note_mirrors(&mut self, seeds: Vec<JoinSeed>) {
         let room = MIRRORS_MAX - self.mirrors.len();
         self.mirrors.extend(seeds.into_iter().take(room));
     }
 
     /// Whether the node waits for this seed for a while only.
-    pub(super) fn is_optional(&self, seed: &Seed) -> bool {
-        self.is_doubtful(seed) || matches!(seed, Seed::Addr(addr) if self.left_addrs.contains(addr))
+    pub(super) fn is_optional(&self, seed: &JoinSeed) -> bool {
+        self.is_doubtful(seed) || matches!(seed, JoinSeed::Addr(addr) if self.left_addrs.contains(addr))
     }
 
     /// Whether a seed seems to be this node, but may be another.
-    pub(super) fn is_doubtful(&self, seed: &Seed) -> bool {
-        self.mirrors.contains(seed) || matches!(seed, Seed::Addr(addr) if self.own.is_advertised(*addr))
+    pub(super) fn is_doubtful(&self, seed: &JoinSeed) -> bool {
+        self.mirrors.contains(seed) || matches!(seed, JoinSeed::Addr(addr) if self.own.is_advertised(*addr))
     }
 
     /// The first such seed.
-    pub(super) fn doubtful(&self, seeds: &[Seed]) -> Option<String> {
+    pub(super) fn doubtful(&self, seeds: &[JoinSeed]) -> Option<String> {
         seeds.iter().find(|seed| self.is_doubtful(seed)).map(ToString::to_string)
     }
 }

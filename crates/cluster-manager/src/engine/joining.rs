@@ -9,7 +9,7 @@ use cluster_types::{EventKind, Instant, JoinFailure, NodeId};
 
 use super::{DialFailure, Engine, Output};
 use crate::joining::address::OwnAddrs;
-use crate::joining::join::{Join, JoinStep, Seed as JoinSeed, SeedFailure, SeedOutcome};
+use crate::joining::join::{Join, JoinSeed, JoinStep, SeedFailure, SeedOutcome};
 
 /// The number of discovered addresses that may wait for the end of a join.
 const DISCOVERED_MAX: usize = 4_096;

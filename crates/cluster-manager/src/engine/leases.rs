@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use cluster_failure::STANDING_MARGIN;
-use cluster_gossip::{PeerInfo, Standing, Statement, Swim};
+use cluster_gossip::{MajorityStanding, PeerInfo, Statement, Swim};
 use cluster_lease::{Lease, LeaseConfig, Record, Roster};
 use cluster_types::{Feature, Finding, Instant, NodeId, State};
 
@@ -237,24 +237,28 @@ impl Leases {
         Some(roster.voters().iter().filter(|voter| **voter != swim.own().node && !is_in(voter)).cloned().collect())
     }
 
-    pub(super) fn standing(&self, now: Instant, swim: &Swim, is_joining: bool) -> Standing {
+    pub(super) fn standing(&self, now: Instant, swim: &Swim, is_joining: bool) -> MajorityStanding {
         let advice = swim.standing(now);
         if self.roster().is_some() {
             let (until, epoch) = self.lease.standing();
             let until = until - STANDING_MARGIN.min(swim.config().budget.total() / 4);
             return match advice {
-                _ if until > now => Standing::Good { until, epoch: ROSTER_EPOCHS + epoch + swim.verdicts_heard() },
-                Standing::Good { .. } if until == Instant::ORIGIN => Standing::Isolated { since: Instant::START },
-                Standing::Good { .. } => Standing::Isolated { since: until },
+                _ if until > now => {
+                    MajorityStanding::Good { until, epoch: ROSTER_EPOCHS + epoch + swim.verdicts_heard() }
+                }
+                MajorityStanding::Good { .. } if until == Instant::ORIGIN => {
+                    MajorityStanding::Isolated { since: Instant::START }
+                }
+                MajorityStanding::Good { .. } => MajorityStanding::Isolated { since: until },
                 not_good => not_good,
             };
         }
         let is_alone = swim.live_others() == 0 && !self.admission.is_refused();
         match advice {
-            Standing::Good { .. }
+            MajorityStanding::Good { .. }
                 if is_joining || (self.keeps_standing && !self.admission.is_admitted() && !is_alone) =>
             {
-                Standing::Isolated { since: Instant::START }
+                MajorityStanding::Isolated { since: Instant::START }
             }
             advice => advice,
         }

@@ -1,6 +1,6 @@
 //! What a driver asks of the engine about leases and the node's standing.
 
-use cluster_gossip::Standing;
+use cluster_gossip::MajorityStanding;
 use cluster_lease::{Lease, Record};
 use cluster_types::Instant;
 
@@ -38,7 +38,7 @@ impl Engine {
 
     /// This node's standing; not good while the node still looks for the members that it was told of.
     #[must_use]
-    pub fn standing(&self, now: Instant) -> Standing {
+    pub fn standing(&self, now: Instant) -> MajorityStanding {
         self.leases.standing(now, &self.swim, self.is_joining())
     }
 

@@ -1,7 +1,7 @@
 //! Joins and searches of one engine, stepped by hand.
 
 use super::*;
-use cluster_gossip::Standing;
+use cluster_gossip::MajorityStanding;
 use cluster_gossip::wire::{DatagramKind, DatagramWriter, Update};
 use cluster_types::{Incarnation, Life};
 
@@ -245,7 +245,7 @@ fn members_that_had_left_are_awaited_for_ten_seconds_and_others_for_ever() {
         engine.join(at(0), seeds(ports), true);
         dials_of(&mut engine, 2, 0..10);
         assert!(engine.health().seeds_failed.contains(&(addr(2).to_string(), "no answer".to_owned())));
-        assert!(engine.health().joining && matches!(engine.standing(at(9_950)), Standing::Isolated { .. }));
+        assert!(engine.health().joining && matches!(engine.standing(at(9_950)), MajorityStanding::Isolated { .. }));
         engine.handle_timeout(at(10_000));
         assert_eq!((engine.health().joining, engine.health().seeds_failed.is_empty()), (waits, !waits));
     }

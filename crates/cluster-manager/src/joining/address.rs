@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 pub use super::address_search::AddressError;
 use super::address_search::{AddressSearch, is_host_local, source_towards};
 use super::interfaces;
-use super::join::Seed;
+use super::join::JoinSeed;
 
 /// The default port on every interface: of both families, if the system has IPv6.
 #[must_use]
@@ -14,7 +14,7 @@ use super::join::Seed;
 pub fn everywhere() -> SocketAddr {
     let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
     let ip = if has_ipv6 { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
-    SocketAddr::new(ip, Seed::DEFAULT_PORT)
+    SocketAddr::new(ip, JoinSeed::DEFAULT_PORT)
 }
 
 /// An address of this machine.
@@ -52,7 +52,7 @@ pub fn of_machine() -> io::Result<Vec<MachineAddress>> {
 /// # Cancel safety
 /// Safe.
 #[doc(hidden)]
-pub async fn search(bound: IpAddr, seeds: Vec<Seed>) -> Result<(IpAddr, Option<IpAddr>), AddressError> {
+pub async fn search(bound: IpAddr, seeds: Vec<JoinSeed>) -> Result<(IpAddr, Option<IpAddr>), AddressError> {
     let found = AddressSearch::new(bound, seeds).wait().await?;
     Ok((found.ip, found.also))
 }

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::interfaces::{self, Address, is_private};
-use super::join::Seed;
+use super::join::JoinSeed;
 use super::lookups::Lookups;
 
 /// How long one look waits for a seed's name, which may not exist before the first node runs.
@@ -35,7 +35,7 @@ const HOST_LOCAL: [&str; 10] =
 
 pub(crate) struct AddressSearch {
     bound: IpAddr,
-    seeds: Vec<Seed>,
+    seeds: Vec<JoinSeed>,
     lookups: Lookups,
     last_answers: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
 }
@@ -80,7 +80,7 @@ enum Choice {
 }
 
 impl AddressSearch {
-    pub(crate) fn new(bound: IpAddr, mut seeds: Vec<Seed>) -> Self {
+    pub(crate) fn new(bound: IpAddr, mut seeds: Vec<JoinSeed>) -> Self {
         seeds.truncate(SEEDS_MAX);
         Self { bound, seeds, lookups: Lookups::new(Arc::new(SystemResolver)), last_answers: Mutex::default() }
     }
@@ -146,13 +146,13 @@ impl AddressSearch {
         last_answers.get(name).cloned()
     }
 
-    async fn routes(&self, seed: &Seed, resolves: bool, addresses: &[Address]) -> Vec<Route> {
+    async fn routes(&self, seed: &JoinSeed, resolves: bool, addresses: &[Address]) -> Vec<Route> {
         let places = match seed {
-            Seed::Addr(addr) => Some(vec![*addr]),
-            Seed::Name(name) if resolves => self.resolve(name).await,
-            Seed::Name(_) => None,
+            JoinSeed::Addr(addr) => Some(vec![*addr]),
+            JoinSeed::Name(name) if resolves => self.resolve(name).await,
+            JoinSeed::Name(_) => None,
         };
-        let is_shared_name = matches!(seed, Seed::Name(name) if !name.starts_with("localhost:"));
+        let is_shared_name = matches!(seed, JoinSeed::Name(name) if !name.starts_with("localhost:"));
         let is_bridge = |ip| addresses.iter().any(|own| own.ip == ip && is_host_local(&own.interface));
         let route = |place: SocketAddr| match source_towards(place) {
             Some(ip) if is_shared_name && (ip.is_loopback() || is_bridge(place.ip())) => Some(Route::OwnName),
@@ -311,7 +311,7 @@ mod tests {
             let lookups = Lookups::new(Arc::new(SlowResolver(Duration::from_secs(seconds))));
             let search = AddressSearch { lookups, ..AddressSearch::new(Ipv4Addr::UNSPECIFIED.into(), Vec::new()) };
             for look in 0..12 {
-                let routes = search.routes(&Seed::Name("db:5432".into()), true, &[]).await;
+                let routes = search.routes(&JoinSeed::Name("db:5432".into()), true, &[]).await;
                 assert_eq!(routes, [if look < timeouts { Unresolved } else { OwnName }], "{seconds} s, look {look}");
             }
         }

@@ -11,11 +11,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_failure::{Backoff, BackoffConfig, Jitter};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Instant, JoinFailure, NodeId};
 
 pub use failure::SeedFailure;
-pub use seed::{Seed, SeedError};
+pub use seed::{JoinSeed, SeedError};
 pub(crate) use watched::Watched;
 
 /// How a join through one seed ended.
@@ -73,12 +73,12 @@ enum Progress {
 /// One join: rounds over all its seeds until one succeeds.
 #[derive(Debug)]
 pub(crate) struct Join {
-    seeds: Vec<Seed>,
+    seeds: Vec<JoinSeed>,
     /// The seeds of the present round and their progress. A name may have several addresses.
-    places: BTreeMap<(Seed, Option<SocketAddr>), Progress>,
+    places: BTreeMap<(JoinSeed, Option<SocketAddr>), Progress>,
     backoff: Backoff,
     busy_backoff: Backoff,
-    draws: Draws,
+    draws: Rng,
     retry: bool,
     next_round: Option<Instant>,
     /// The number of addresses skipped because there were too many, and not yet reported.
@@ -98,7 +98,7 @@ pub(crate) enum JoinStep {
 
 impl Join {
     /// A join whose first round begins at once; with `retry` it never gives up.
-    pub(crate) fn new(seeds: Vec<Seed>, retry: bool, now: Instant, seed: cluster_types::Seed) -> Self {
+    pub(crate) fn new(seeds: Vec<JoinSeed>, retry: bool, now: Instant, seed: cluster_types::Seed) -> Self {
         let busy = BackoffConfig::new(BUSY_PAUSE.0, BUSY_PAUSE.1, Jitter::Equal).unwrap_or(BackoffConfig::join());
         Self {
             seeds,
@@ -118,14 +118,14 @@ impl Join {
     }
 
     /// The seeds of this join.
-    pub(crate) fn seeds(&self) -> &[Seed] {
+    pub(crate) fn seeds(&self) -> &[JoinSeed] {
         &self.seeds
     }
 
     /// Adds seeds for the next round.
-    pub(crate) fn add(&mut self, seeds: Vec<Seed>) {
+    pub(crate) fn add(&mut self, seeds: Vec<JoinSeed>) {
         let room = SEEDS_MAX.saturating_sub(self.seeds.len());
-        let mut new: Vec<Seed> = seeds.into_iter().filter(|seed| !self.seeds.contains(seed)).collect();
+        let mut new: Vec<JoinSeed> = seeds.into_iter().filter(|seed| !self.seeds.contains(seed)).collect();
         self.left_out += new.len().saturating_sub(room) as u64;
         new.truncate(room);
         if !new.is_empty() && self.is_parked() {
@@ -135,7 +135,7 @@ impl Join {
     }
 
     /// Leaves seeds out of later rounds.
-    pub(crate) fn remove(&mut self, seeds: &[Seed]) {
+    pub(crate) fn remove(&mut self, seeds: &[JoinSeed]) {
         self.seeds.retain(|seed| !seeds.contains(seed));
     }
 
@@ -179,14 +179,14 @@ impl Join {
         self.places.clear();
         for seed in &self.seeds {
             let (addr, progress) = match seed {
-                Seed::Addr(addr) => (Some(*addr), Progress::Dialling),
-                Seed::Name(_) => (None, Progress::Resolving),
+                JoinSeed::Addr(addr) => (Some(*addr), Progress::Dialling),
+                JoinSeed::Name(_) => (None, Progress::Resolving),
             };
             // A seed given twice is tried once.
             if self.places.insert((seed.clone(), addr), progress).is_none() {
                 match seed {
-                    Seed::Addr(addr) => dials.push(*addr),
-                    Seed::Name(name) => names.push(name.clone()),
+                    JoinSeed::Addr(addr) => dials.push(*addr),
+                    JoinSeed::Name(name) => names.push(name.clone()),
                 }
             }
         }
@@ -197,7 +197,7 @@ impl Join {
 
     /// A name was looked up: returns the addresses to dial.
     pub(crate) fn handle_resolved(&mut self, name: &str, found: Result<Vec<SocketAddr>, String>) -> Vec<SocketAddr> {
-        let seed = Seed::Name(name.to_owned());
+        let seed = JoinSeed::Name(name.to_owned());
         let place = (seed.clone(), None);
         if self.places.get(&place) != Some(&Progress::Resolving) {
             cluster_sites::reachable!(crate::sites::LOOKUP_TOO_LATE);
@@ -213,7 +213,7 @@ impl Join {
                 self.left_out += found.len().saturating_sub(ADDRESSES_MAX) as u64;
                 for addr in found.into_iter().take(ADDRESSES_MAX) {
                     // If two seeds have the same address, one dial serves both.
-                    let dialling = |((_, at), progress): (&(Seed, Option<SocketAddr>), &Progress)| {
+                    let dialling = |((_, at), progress): (&(JoinSeed, Option<SocketAddr>), &Progress)| {
                         *at == Some(addr) && *progress == Progress::Dialling
                     };
                     if !self.places.iter().any(dialling) {
@@ -251,14 +251,14 @@ impl Join {
 
     /// The names that resolve to this address only, as far as the present round knows. A name for loopback has two
     /// addresses.
-    pub(crate) fn names_for(&self, addr: SocketAddr) -> Vec<Seed> {
+    pub(crate) fn names_for(&self, addr: SocketAddr) -> Vec<JoinSeed> {
         let both_loopback = |place: SocketAddr| place.ip().is_loopback() && addr.ip().is_loopback();
         let is_there = |place: SocketAddr| place == addr || (both_loopback(place) && place.port() == addr.port());
-        let leads_there = |seed: &&Seed| {
+        let leads_there = |seed: &&JoinSeed| {
             let mut places = self.places.keys().filter(|(of, _)| of == *seed).map(|(_, place)| *place).peekable();
             places.peek().is_some() && places.all(|place| place.is_some_and(is_there))
         };
-        self.seeds.iter().filter(|seed| matches!(seed, Seed::Name(_))).filter(leads_there).cloned().collect()
+        self.seeds.iter().filter(|seed| matches!(seed, JoinSeed::Name(_))).filter(leads_there).cloned().collect()
     }
 
     /// A member answered the request to join, or failed to.
@@ -296,9 +296,9 @@ impl Join {
     }
 
     fn report(&self) -> JoinReport {
-        let outcome = |((seed, place), progress): (&(Seed, Option<SocketAddr>), &Progress)| {
+        let outcome = |((seed, place), progress): (&(JoinSeed, Option<SocketAddr>), &Progress)| {
             let shown = match (seed, place) {
-                (Seed::Name(name), Some(addr)) => format!("{name} ({addr})"),
+                (JoinSeed::Name(name), Some(addr)) => format!("{name} ({addr})"),
                 _ => seed.to_string(),
             };
             match progress {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::{Acceptor, Keys, Lifeline};
-use cluster_pool::in_words;
+use cluster_pool::display_chain;
 
 /// Waits for the end of a lifeline.
 pub type LifelineEnded = Pin<Box<dyn Future<Output = LifelineEnd> + Send>>;
@@ -101,7 +101,7 @@ impl Lifelines for Acceptor {
     }
 
     async fn hold(&self, addr: SocketAddr, keys: &Keys) -> Result<LifelineEnded, String> {
-        let mut lifeline = Lifeline::hold_from(self.addr().ip(), addr, keys).await.map_err(|e| in_words(&e))?;
+        let mut lifeline = Lifeline::hold_from(self.addr().ip(), addr, keys).await.map_err(|e| display_chain(&e))?;
         Ok(Box::pin(async move { lifeline.ended().await }))
     }
 

@@ -25,7 +25,7 @@ use crate::error::StartError;
 use crate::joining::address::OwnAddrs;
 use crate::joining::address_search::Found;
 use crate::joining::first_join::FirstJoin;
-use crate::joining::join::Seed as JoinSeed;
+use crate::joining::join::JoinSeed;
 use crate::joining::lookups::Lookups;
 use crate::joining::name_guard::NameGuard;
 use crate::machine::clock::Clock;

@@ -12,7 +12,7 @@ use cluster_failure::PortProbe;
 use cluster_lifeline::{Acceptor, Keys, Lifeline, Visitors};
 use cluster_pool::pool::ClientLifelines;
 use cluster_pool::quic::OVER_TCP_WORD;
-use cluster_pool::{QuicTransport, in_words};
+use cluster_pool::{QuicTransport, display_chain};
 use cluster_types::sync::Mutex;
 
 use crate::machine::lifelines::{LifelineEnded, Lifelines};
@@ -141,7 +141,7 @@ impl Lifelines for TcpPort {
     }
 
     async fn hold(&self, addr: SocketAddr, keys: &Keys) -> Result<LifelineEnded, String> {
-        let mut lifeline = Lifeline::hold_from(self.addr.ip(), addr, keys).await.map_err(|e| in_words(&e))?;
+        let mut lifeline = Lifeline::hold_from(self.addr.ip(), addr, keys).await.map_err(|e| display_chain(&e))?;
         let counted = (!lifeline.is_direct()).then(|| Arc::clone(&self.proxied));
         Ok(Box::pin(async move {
             let _counted = counted;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cluster_manager::pool::router::ADMIN_HEADER;
-use cluster_manager::pool::{RetryBudget, in_words};
+use cluster_manager::pool::{RetryBudget, display_chain};
 use cluster_manager::{
     Channel, Cluster, ConnectionConfig, ConnectionManager, Context, Fate, Headers, Request, Retry, Router,
     StreamingCall, TypedRequest, request_fn, stream_fn,
@@ -80,7 +80,7 @@ async fn a_client_reaches_no_handler_by_default() {
     // The long request has a stream of its own.
     for len in [0, 500_000] {
         let error = client.ask(&Wipe(vec![0; len]), Retry::WhenUnsent, S).await.unwrap_err();
-        assert!(in_words(&error).contains("`Router::open_to_clients(Channel(1))`"), "{}", in_words(&error));
+        assert!(display_chain(&error).contains("`Router::open_to_clients(Channel(1))`"), "{}", display_chain(&error));
         assert_eq!((error.fate(), error.is_unsupported()), (Fate::NotSent, true));
     }
     let connection = client.get_connection().await.unwrap();

@@ -308,7 +308,7 @@ impl State {
                 let error = error.repeated();
                 self.fail(error);
             }
-            Err(last) => self.fail(CallError::CutShort(cluster_identity::in_words(&last))),
+            Err(last) => self.fail(CallError::CutShort(cluster_identity::display_chain(&last))),
         }
         Poll::Ready(())
     }

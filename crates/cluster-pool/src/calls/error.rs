@@ -7,7 +7,7 @@
 
 use std::io;
 
-use cluster_identity::in_words;
+use cluster_identity::display_chain;
 use cluster_transport::transport::{CloseCode, stream_code};
 use cluster_types::{Blame, Blamed};
 
@@ -146,7 +146,7 @@ impl CallError {
             Self::CutShort(words) => Self::CutShort(words.clone()),
             Self::Late => Self::Late,
             Self::Typed(error) => Self::Typed(error.clone()),
-            other => Self::CutShort(in_words(other)),
+            other => Self::CutShort(display_chain(other)),
         }
     }
 }
@@ -181,7 +181,7 @@ impl From<RetryError<Self>> for CallError {
             RetryError::Operation { source, earlier, .. } if earlier == Fate::NotSent || !source.is_unsent() => source,
             RetryError::NoConnection { source, earlier: Fate::NotSent, .. } => source.into(),
             RetryError::Deadline { .. } => Self::Late,
-            other => Self::CutShort(in_words(&other)),
+            other => Self::CutShort(display_chain(&other)),
         }
     }
 }
@@ -228,14 +228,14 @@ impl MaybeUnsent for CallError {
 /// For a handler that makes calls of its own and has one fail. The handler may already have done part of its work.
 impl From<CallError> for HandlerError {
     fn from(error: CallError) -> Self {
-        Self::failed(in_words(&error))
+        Self::failed(display_chain(&error))
     }
 }
 
 /// The same for a call through a client.
 impl From<RetryError<CallError>> for HandlerError {
     fn from(error: RetryError<CallError>) -> Self {
-        Self::failed(in_words(&error))
+        Self::failed(display_chain(&error))
     }
 }
 

@@ -231,7 +231,7 @@ async fn dial_and_keep(further: Arc<FurtherLinks>, process: Process, addr: Socke
         None => Err(PoolError::Closing),
     };
     if let Err(error) = &dialled {
-        let error = cluster_identity::in_words(error);
+        let error = cluster_identity::display_chain(error);
         tracing::warn!(target: "cluster_pool::client", peer = %node, %error, "a further connection cannot be opened, so new streams and gRPC calls wait for those that are open");
     }
     let lease = dialled.ok().filter(|lease| lease.life() == *life);

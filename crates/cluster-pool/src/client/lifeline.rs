@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_identity::in_words;
+use cluster_identity::display_chain;
 use cluster_lifeline::{Keys, Lifeline};
 
 use crate::link::Link;
@@ -42,7 +42,7 @@ async fn hold(link: &Link, addr: SocketAddr, keys: &Keys) -> bool {
                 log_missing(addr, "a proxy is on the way");
                 return false;
             }
-            Err(error) => log_missing(addr, &in_words(&error)),
+            Err(error) => log_missing(addr, &display_chain(&error)),
         }
         tokio::time::sleep(pause).await;
         pause = (2 * pause).min(PAUSE_MAX);

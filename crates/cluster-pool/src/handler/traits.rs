@@ -9,7 +9,7 @@ use std::future::Future;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_identity::in_words;
+use cluster_identity::display_chain;
 use cluster_transport::transport::CloseCode;
 
 use super::context::Context;
@@ -86,7 +86,7 @@ impl HandlerError {
 /// For `?` in a handler. It counts as failed, because the handler may have changed something before.
 impl From<std::io::Error> for HandlerError {
     fn from(error: std::io::Error) -> Self {
-        Self::failed(in_words(&error))
+        Self::failed(display_chain(&error))
     }
 }
 

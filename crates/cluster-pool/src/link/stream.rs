@@ -253,7 +253,7 @@ fn note_if_dead<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result
         && stream_code(error).is_none()
     {
         link.end();
-        return Poll::Ready(Err(link.error_of_end(&cluster_identity::in_words(error))));
+        return Poll::Ready(Err(link.error_of_end(&cluster_identity::display_chain(error))));
     }
     outcome
 }

@@ -13,7 +13,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_identity::{Credentials, CredentialsSource, PkiError, ReloadError, Revocations, Validity, date, in_words};
+use cluster_identity::{
+    Credentials, CredentialsSource, PkiError, ReloadError, Revocations, Validity, date, display_chain,
+};
 use cluster_transport::spawn::Spawner;
 use cluster_types::sync::Mutex;
 use cluster_types::{Blame, Blamed};
@@ -221,13 +223,13 @@ impl Watch {
             Ok(read) => (read, None),
             Err(error) => match &error {
                 // Some files could be read, and `read` has what those revoke.
-                PkiError::PartlyRead { read, .. } => (Revocations::clone(read), Some(in_words(&error))),
-                _ => return Err(in_words(&error)),
+                PkiError::PartlyRead { read, .. } => (Revocations::clone(read), Some(display_chain(&error))),
+                _ => return Err(display_chain(&error)),
             },
         };
         // `succeed` verifies the lists in `read`. If one fails, it returns why, and adds to `read` the verified lists
         // in use that have no valid replacement. So `read` is safe to use even after an error.
-        let verified = read.succeed(&self.revocations, &self.credentials).map_err(|e| in_words(&e));
+        let verified = read.succeed(&self.revocations, &self.credentials).map_err(|e| display_chain(&e));
         // A file that cannot be read must not lift what it has revoked before, so `keep` adds all that is revoked now.
         if fault.is_some() {
             read.keep(&self.revocations);
@@ -247,7 +249,7 @@ impl Watch {
 
     /// Reads the credentials, and returns whether they have changed.
     async fn renew(&mut self, unix_s: u64) -> Result<bool, String> {
-        let read = self.source.credentials(unix_s).await.map_err(|e| in_words(&e))?;
+        let read = self.source.credentials(unix_s).await.map_err(|e| display_chain(&e))?;
         if read.is_same_as(&self.credentials) {
             return Ok(false);
         }

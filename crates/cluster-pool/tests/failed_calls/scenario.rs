@@ -13,7 +13,7 @@ use cluster_pool::{
     SystemResolver, request_fn,
 };
 use cluster_testkit::{TestCluster, Wire};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{NodeId, Seed};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -84,7 +84,7 @@ pub(crate) enum Symptom {
     AreSlow,
 }
 
-fn pick<T: Copy>(draws: &mut Draws, among: &[T]) -> T {
+fn pick<T: Copy>(draws: &mut Rng, among: &[T]) -> T {
     among[draws.below(among.len() as u64) as usize]
 }
 

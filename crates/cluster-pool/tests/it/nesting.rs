@@ -136,7 +136,7 @@ fn encoding_a_deep_request_reply_or_item_is_an_error() {
         assert!(Request::of(deep.0.0.as_ref().unwrap(), S).unwrap_err().to_string().contains(STACK));
         assert!(peer.ask(&Build(200_000), S).await.unwrap_err().to_string().contains(STACK));
         let (mut items, _replies) = peer.open_call::<Filters>(None, S).await.unwrap();
-        assert!(cluster_pool::in_words(&items.send(&deep.0).await.unwrap_err()).contains(STACK));
+        assert!(cluster_pool::display_chain(&items.send(&deep.0).await.unwrap_err()).contains(STACK));
     });
 }
 

@@ -21,7 +21,7 @@ use cluster_sites::internal::Bug;
 use cluster_testkit::net::Guard;
 use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use outside_tools::{first_of, sized};
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
@@ -101,7 +101,7 @@ struct Storm {
     config: PoolConfig,
     nodes: Vec<Option<TestNode>>,
     lives: Vec<u64>,
-    draws: Draws,
+    draws: Rng,
     ledger: Shared,
     next: u64,
     work: JoinSet<()>,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_pool::in_words;
+use cluster_pool::display_chain;
 use cluster_testkit::LinkModel;
 use tokio::time::timeout;
 
@@ -17,6 +17,6 @@ async fn a_link_that_ends_with_an_error_of_quic_is_logged_with_that_error() {
     let mut world = World::new(1, LinkModel::lan());
     let caller = world.caller(Role::ClientWithoutCredit, "caller").await;
     let error = timeout(Duration::from_secs(60), caller.write_events(&[1_000, 20, 20])).await.unwrap();
-    assert!(in_words(&error).contains("too many gaps"), "{error:?}");
+    assert!(display_chain(&error).contains("too many gaps"), "{error:?}");
     crate::node::until("both nodes log it", || warnings.count("too many gaps") == 2).await;
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{NodeId, Placement, Request, TypedRequest};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -160,7 +160,7 @@ async fn deliver(state: &State, Entry { to, fence, request }: Entry, overdue: &A
         let reason = match send_fenced(&state.node, &to, fence, request.clone()).await {
             Ok(Ok(_reply)) => break,
             Ok(Err(refusal)) => refusal.reason().to_owned(),
-            Err(error) => in_words(&error),
+            Err(error) => display_chain(&error),
         };
         if began.elapsed() >= PATIENCE {
             overdue.fetch_add(u64::from(!is_overdue), Ordering::Relaxed);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster_manager::layers::STORE_KEY;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::types::sync::{Mutex, RwLock};
 use cluster_manager::{Cluster, Keys, ProblemKind, ProblemSlot, Severity};
 use futures_util::FutureExt;
@@ -149,7 +149,7 @@ impl State {
 
     pub(super) async fn hand_off(&self, handoff: Handoff) -> Result<(), String> {
         match AssertUnwindSafe(async { (self.application)(handoff).await }).catch_unwind().await {
-            Ok(outcome) => outcome.map_err(|error| in_words(&*error)),
+            Ok(outcome) => outcome.map_err(|error| display_chain(&*error)),
             Err(_panic) => Err("the handoff has panicked".to_owned()),
         }
     }

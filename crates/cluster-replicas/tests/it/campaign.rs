@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::types::Draws;
+use cluster_manager::types::Rng;
 use cluster_manager::types::sync::Mutex;
 use cluster_manager::{ConnectionConfig, NodeId, follow_members};
 use cluster_replicas::{Change, DiskId, FirstLayout, Handoff, Layout, NewStore, Phase, Replicas, Ring, Store};
@@ -59,7 +59,7 @@ async fn judged_read(replicas: &Replicas, history: &Shared, key: u64) -> Result<
     }
 }
 
-async fn request(replicas: &Replicas, history: &Shared, draws: &mut Draws) -> Result<(), String> {
+async fn request(replicas: &Replicas, history: &Shared, draws: &mut Rng) -> Result<(), String> {
     let earlier = draws.below(history.lock().writes + 1);
     if draws.below(2) == 0 {
         return judged_read(replicas, history, earlier).await.map(drop);
@@ -145,11 +145,11 @@ async fn operate(node: SimNode, replicas: Replicas, history: Shared) {
     }
 }
 
-fn new_store(name: &NodeId, draws: &mut Draws) -> NewStore {
+fn new_store(name: &NodeId, draws: &mut Rng) -> NewStore {
     NewStore::new(name.clone()).with_zone(["", "x", "y", "z"][draws.below(4) as usize])
 }
 
-fn draw_change(ring: &Ring, history: &History, names: &[NodeId], draws: &mut Draws) -> Change {
+fn draw_change(ring: &Ring, history: &History, names: &[NodeId], draws: &mut Rng) -> Change {
     let mut change = Change::new();
     for name in names.iter().cloned() {
         change = match (ring.stores().iter().find(|store| store.name == name), draws.below(6)) {

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::sync::OnceLock;
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{Channel, ConnectionConfig, Retry, TypedRequest};
 use cluster_shards::Shards;
 use cluster_testkit::Simulation;
@@ -36,7 +36,7 @@ fn a_client_cannot_ask_a_shard() {
         .client(|client| async move {
             let connections = client.connect(ConnectionConfig::new(client.hosts())).await?;
             let refused = connections.ask(&Ask([0; 8], 0, false, fleet::Ask::Count), Retry::WhenUnsent, S).await;
-            client.shared::<OnceLock<String>>().get_or_init(|| in_words(&refused.unwrap_err()));
+            client.shared::<OnceLock<String>>().get_or_init(|| display_chain(&refused.unwrap_err()));
             Outcome::Ok(())
         })
         .then_quiet(10 * S)

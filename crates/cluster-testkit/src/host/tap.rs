@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_pool::identity::{Fingerprint, Identity, Role, Standing};
+use cluster_pool::identity::{CertificateStanding, Fingerprint, Identity, Role};
 use cluster_pool::transport::{
     BiStream, ConnectError, Incoming, PathStats, RecvHalf, SendHalf, Silence, TransportDrops, Way,
 };
@@ -195,7 +195,7 @@ impl Connection for Tapped {
         self.under.secret(label)
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> CertificateStanding {
         self.under.standing()
     }
 

@@ -11,7 +11,7 @@ use cluster_pool::{
     ClientError, ConnectionConfig, ConnectionManager, NodeSecret, QuicConfig, QuicTransport, Resolver, Spawner,
 };
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use tokio::time::Instant;
 
 use super::node::shared;
@@ -124,7 +124,7 @@ impl SimClient {
 
     /// Random numbers that repeat with the seed. Each purpose and each client has a sequence of its own.
     #[must_use]
-    pub fn rng(&self, purpose: &str) -> Draws {
+    pub fn rng(&self, purpose: &str) -> Rng {
         self.seed.derive(purpose, 0).stream()
     }
 

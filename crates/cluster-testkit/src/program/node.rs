@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use cluster_manager::{Cluster, ClusterBuilder, JoinError, JoinSeed, NodeId, StartError, WallClock};
 use cluster_pool::Spawner;
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::sync::Mutex;
 
 use crate::host::Values;
@@ -212,7 +212,7 @@ impl SimNode {
     /// Random numbers that repeat with the seed. Each purpose, node and boot has a sequence of its own, so drawing more
     /// or fewer numbers for one purpose does not change the others.
     #[must_use]
-    pub fn rng(&self, purpose: &str) -> Draws {
+    pub fn rng(&self, purpose: &str) -> Rng {
         self.seed.derive(purpose, 0).stream()
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use cluster_pool::{Credentials, QuicConfig, QuicTransport, in_words};
+use cluster_pool::{Credentials, QuicConfig, QuicTransport, display_chain};
 use cluster_types::Seed;
 use cluster_types::sync::Mutex;
 use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
@@ -111,7 +111,7 @@ impl Paths {
     pub fn transport(&self, credentials: &Credentials) -> QuicTransport {
         let socket = Arc::new(self.bind());
         let over = QuicTransport::over(socket, Arc::new(TokioRuntime), QuicConfig::default(), credentials);
-        over.unwrap_or_else(|e| panic!("invalid credentials: {}", in_words(&e)))
+        over.unwrap_or_else(|e| panic!("invalid credentials: {}", display_chain(&e)))
     }
 
     fn bind(&self) -> FaultySocket {

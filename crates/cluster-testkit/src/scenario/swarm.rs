@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::{Act, Scenario};
 use crate::net::LinkModel;
@@ -31,7 +31,7 @@ const SPAN_MAX_MS: u64 = 12_000;
 const LASTING: u64 = 3;
 
 /// A path that may lose, duplicate, reorder and damage packets. The rate of each is drawn.
-pub fn links(draws: &mut Draws) -> LinkModel {
+pub fn links(draws: &mut Rng) -> LinkModel {
     LinkModel {
         loss: draws.fraction() * 0.15,
         duplicate: draws.fraction() * 0.05,

@@ -13,7 +13,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::sync::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -70,7 +70,7 @@ impl Nemesis {
 
     /// Random numbers that repeat with the seed. Each purpose has a sequence of its own.
     #[must_use]
-    pub fn rng(&self, purpose: &str) -> Draws {
+    pub fn rng(&self, purpose: &str) -> Rng {
         self.seed.derive(purpose, 0).stream()
     }
 

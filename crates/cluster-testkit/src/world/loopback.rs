@@ -13,7 +13,7 @@ use std::time::Duration;
 use cluster_manager::pool::identity::Validity;
 use cluster_manager::pool::{QuicConfig, QuicTransport};
 use cluster_manager::{Authority, Cluster, Credentials, Delivery, Host, Instant, JoinSeed, Profile, State};
-use cluster_pool::in_words;
+use cluster_pool::display_chain;
 use cluster_types::sync::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant as Moment;
@@ -143,11 +143,12 @@ impl LoopbackWorld {
         let entered = runtime.enter();
         let bind = machine.addr.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 0)));
         let transport = QuicTransport::bind(bind, QuicConfig::default(), &machine.credentials)
-            .unwrap_or_else(|e| panic!("node {i} got no endpoint at {bind}: {}", in_words(&e)));
+            .unwrap_or_else(|e| panic!("node {i} got no endpoint at {bind}: {}", display_chain(&e)));
         let host = Host::system(Arc::new(transport)).unwrap_or_else(|e| panic!("no randomness: {e}"));
         let host = Host { storage: Arc::new(machine.disk.clone()), ..host };
         let builder = Cluster::builder(machine.credentials.clone(), self.profile).for_trials().state(STATE_FILE);
-        let cluster = builder.start_on(host).unwrap_or_else(|e| panic!("node {i} did not start: {}", in_words(&e)));
+        let cluster =
+            builder.start_on(host).unwrap_or_else(|e| panic!("node {i} did not start: {}", display_chain(&e)));
         drop(entered);
         machine.addr = Some(cluster.local_addr());
         let mut events = cluster.subscribe();

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_identity::{Fingerprint, Identity, Role, Shown, Standing, TlsRole, encode_chain};
+use cluster_identity::{CertificateStanding, Fingerprint, Identity, Role, Shown, TlsRole, encode_chain};
 use cluster_types::sync::Mutex;
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Incoming, SendDatagramError, ServerConfig, VarInt};
@@ -246,7 +246,7 @@ impl Connection for QuicConnection {
         self.connection.export_keying_material(&mut secret, label.as_bytes(), &[]).ok().map(|()| secret)
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> CertificateStanding {
         self.common.judge.standing(&self.shown)
     }
 

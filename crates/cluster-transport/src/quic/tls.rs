@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_identity::trust::{OwnCertificate, Trust};
 use cluster_identity::verify::MemberVerifier;
-use cluster_identity::{Credentials, Identity, Role, Shown, Standing, TlsRole};
+use cluster_identity::{CertificateStanding, Credentials, Identity, Role, Shown, TlsRole};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
@@ -142,9 +142,9 @@ impl Judge {
         Shown::new(&self.trust, shows, (identity, chain), at)
     }
 
-    pub(super) fn standing(&self, shown: &Shown) -> Standing {
+    pub(super) fn standing(&self, shown: &Shown) -> CertificateStanding {
         // Without a clock, all certificates count as good.
-        self.time.current_time().map_or(Standing::Good, |now| shown.standing(&self.trust, now))
+        self.time.current_time().map_or(CertificateStanding::Good, |now| shown.standing(&self.trust, now))
     }
 }
 

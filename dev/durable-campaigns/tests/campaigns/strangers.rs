@@ -8,7 +8,7 @@ use std::time::Duration;
 use campaign_support::world::{Failure, S};
 use cluster_durable::store::{Arbiter, Tables};
 use cluster_durable::{Durable, Entity, Settings, Turn};
-use cluster_manager::types::seed::Draws;
+use cluster_manager::types::seed::Rng;
 use cluster_manager::{Channel, HandlerError};
 use cluster_sites::internal::Bug;
 use cluster_testkit::{Act, Nemesis, SimNode, SimStore, Simulation, StoreFault};
@@ -122,7 +122,7 @@ async fn write(node: SimNode, marks: Durable<Marks>, database: usize) {
 struct Platform {
     nemesis: Nemesis,
     shared: Arc<Shared>,
-    draws: Draws,
+    draws: Rng,
     /// The running replicas, without the seed.
     replicas: Vec<usize>,
 }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use cluster_testkit::net::{Bandwidth, Latency, LinkModel};
 use cluster_testkit::scenario::{Act, Limits, Load, Scenario};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::{ms, one_of, others, secs, settled};
 
 /// Ends a node's process, by a kill or as planned, and starts the next one, perhaps at another address. Returns when.
-fn restart(scenario: Scenario, draws: &mut Draws, node: usize, at: Duration) -> (Scenario, Duration) {
+fn restart(scenario: Scenario, draws: &mut Rng, node: usize, at: Duration) -> (Scenario, Duration) {
     let seeds = others(scenario.nodes(), &[node]);
     let (end, back) = match draws.below(3) {
         // A shutdown may take eight seconds.
@@ -24,7 +24,7 @@ fn restart(scenario: Scenario, draws: &mut Draws, node: usize, at: Duration) -> 
 }
 
 /// One node sends to another before, during and right after each of its restarts.
-pub(super) fn restarts(draws: &mut Draws) -> Scenario {
+pub(super) fn restarts(draws: &mut Rng) -> Scenario {
     let nodes = 3 + draws.below(3) as usize;
     let (mut scenario, mut at) = (Scenario::new("").cluster(nodes), settled(draws));
     for _ in 0..3 {
@@ -45,7 +45,7 @@ pub(super) fn restarts(draws: &mut Draws) -> Scenario {
 }
 
 /// The credit of a stream, and a cluster with it. Most seeds have a sixteenth of the usual sizes, which costs as much less.
-fn cluster(draws: &mut Draws) -> (usize, Scenario) {
+fn cluster(draws: &mut Rng) -> (usize, Scenario) {
     let window: u32 = if draws.below(16) == 0 { 1 << 20 } else { 64 << 10 };
     let mut limits = Limits::default();
     limits.stream_window = Some(window);
@@ -62,14 +62,14 @@ fn cluster(draws: &mut Draws) -> (usize, Scenario) {
 /// Longer than everything may take, and than unread streams are held.
 const QUIET: Duration = secs(165);
 
-pub(super) fn long_requests(draws: &mut Draws) -> Scenario {
+pub(super) fn long_requests(draws: &mut Rng) -> Scenario {
     let (window, scenario) = cluster(draws);
     let load = if draws.below(2) == 0 { Load::Echoes } else { Load::SlowEchoes };
     let act = Act::Saturate { from: 0, to: 1, load, count: 64 + draws.below(32), bytes: 2 * window };
     scenario.at(settled(draws), act).then_quiet(QUIET).expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn saturated(draws: &mut Draws) -> Scenario {
+pub(super) fn saturated(draws: &mut Rng) -> Scenario {
     let (window, mut scenario) = cluster(draws);
     let mut loads =
         [Load::Echoes, Load::SlowEchoes, Load::LongReplies, Load::Messages, Load::Uploads, Load::UnreadStreams];
@@ -89,7 +89,7 @@ pub(super) fn saturated(draws: &mut Draws) -> Scenario {
 }
 
 /// With the usual credit, because a smaller one holds too few packets to matter.
-pub(super) fn lagging_readers(draws: &mut Draws) -> Scenario {
+pub(super) fn lagging_readers(draws: &mut Rng) -> Scenario {
     let mut limits = Limits::default();
     limits.stream_window = Some(1 << 20);
     let paths = LinkModel::lan().with_loss(0.01 * draws.below(2) as f64);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_testkit::net::LinkModel;
 use cluster_testkit::scenario::{Act, DiskFault, Expect, Scenario};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::{few, ms, one_of, secs, settled, some_of};
 
@@ -12,14 +12,14 @@ fn crash_is_known(expect: &mut Expect) {
     expect.crash_known_within_ms = Some(7_000);
 }
 
-pub(super) fn crash_one(draws: &mut Draws) -> Scenario {
+pub(super) fn crash_one(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let at = settled(draws);
     let crash = Act::Crash(one_of(draws, nodes));
     Scenario::new("").cluster(nodes).at(at, crash).then_quiet(secs(30)).expecting(crash_is_known)
 }
 
-pub(super) fn crash_tenth(draws: &mut Draws) -> Scenario {
+pub(super) fn crash_tenth(draws: &mut Rng) -> Scenario {
     let mut scenario = Scenario::new("").cluster(50);
     let at = settled(draws);
     for node in some_of(draws, 50, 5) {
@@ -29,7 +29,7 @@ pub(super) fn crash_tenth(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(secs(40)).expecting(|e| e.crash_known_within_ms = Some(8_000))
 }
 
-pub(super) fn quick_restart(draws: &mut Draws) -> Scenario {
+pub(super) fn quick_restart(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -47,7 +47,7 @@ pub(super) fn quick_restart(draws: &mut Draws) -> Scenario {
 
 /// The node returns under its old name with a new key, certificate and secret, so it cannot reset the others' old
 /// connections.
-pub(super) fn lost_state(draws: &mut Draws) -> Scenario {
+pub(super) fn lost_state(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let (at, node) = (settled(draws), one_of(draws, nodes));
     let seeds = vec![(node + 1) % nodes];
@@ -65,7 +65,7 @@ pub(super) fn lost_state(draws: &mut Draws) -> Scenario {
 }
 
 /// The new node has the address of the dead one but another name: the others must keep the two apart.
-pub(super) fn heir(draws: &mut Draws) -> Scenario {
+pub(super) fn heir(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let (at, place) = (settled(draws), one_of(draws, nodes));
     let seeds = vec![(place + 1) % nodes];
@@ -79,7 +79,7 @@ pub(super) fn heir(draws: &mut Draws) -> Scenario {
 }
 
 /// There are no seeds to join through: each node must remember the others.
-pub(super) fn power_cut(draws: &mut Draws) -> Scenario {
+pub(super) fn power_cut(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     // State learnt within the last second may not be on the disk yet.
     let at = settled(draws) + secs(2);
@@ -87,7 +87,7 @@ pub(super) fn power_cut(draws: &mut Draws) -> Scenario {
 }
 
 /// All nodes crash at the same moment and come back one by one, without seeds.
-fn power_fails(draws: &mut Draws, mut scenario: Scenario, nodes: usize, at: Duration) -> Scenario {
+fn power_fails(draws: &mut Rng, mut scenario: Scenario, nodes: usize, at: Duration) -> Scenario {
     for node in 0..nodes {
         scenario = scenario.at(at, Act::Crash(node));
     }
@@ -103,7 +103,7 @@ fn power_fails(draws: &mut Draws, mut scenario: Scenario, nodes: usize, at: Dura
 }
 
 /// A full disk has room again, and the nodes save what they learnt in the meantime before the power fails.
-pub(super) fn full_disks(draws: &mut Draws) -> Scenario {
+pub(super) fn full_disks(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     for node in 0..nodes {
@@ -118,7 +118,7 @@ pub(super) fn full_disks(draws: &mut Draws) -> Scenario {
 }
 
 /// Membership does not wait for disks: a slow disk gets no node suspected, and does not delay its leave message.
-pub(super) fn bad_disks(draws: &mut Draws) -> Scenario {
+pub(super) fn bad_disks(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     for node in 0..nodes {
@@ -137,13 +137,13 @@ pub(super) fn bad_disks(draws: &mut Draws) -> Scenario {
     })
 }
 
-pub(super) fn slow_restart(draws: &mut Draws) -> Scenario {
+pub(super) fn slow_restart(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     dead_for(draws, nodes, |draws| ms(8_000 + draws.below(20_000)))
 }
 
 /// A node dies, is declared failed and comes back.
-fn dead_for(draws: &mut Draws, nodes: usize, span: impl FnOnce(&mut Draws) -> Duration) -> Scenario {
+fn dead_for(draws: &mut Rng, nodes: usize, span: impl FnOnce(&mut Rng) -> Duration) -> Scenario {
     let (at, node) = (settled(draws), one_of(draws, nodes));
     let back = at + span(draws);
     let seeds = vec![(node + 1) % nodes];
@@ -158,7 +158,7 @@ fn dead_for(draws: &mut Draws, nodes: usize, span: impl FnOnce(&mut Draws) -> Du
         })
 }
 
-pub(super) fn rolling_restart(draws: &mut Draws) -> Scenario {
+pub(super) fn rolling_restart(draws: &mut Rng) -> Scenario {
     let nodes = few(draws).min(7);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -174,7 +174,7 @@ pub(super) fn rolling_restart(draws: &mut Draws) -> Scenario {
     })
 }
 
-pub(super) fn all_leave(draws: &mut Draws) -> Scenario {
+pub(super) fn all_leave(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let at = settled(draws);
     let stays = one_of(draws, nodes);
@@ -189,7 +189,7 @@ pub(super) fn all_leave(draws: &mut Draws) -> Scenario {
 }
 
 /// The last packets of a process arrive again after its end, and again after its successor has started.
-pub(super) fn echoes(draws: &mut Draws) -> Scenario {
+pub(super) fn echoes(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -208,7 +208,7 @@ pub(super) fn echoes(draws: &mut Draws) -> Scenario {
 }
 
 /// The disk has an old state file or half of one: the nodes must still join through their seeds.
-pub(super) fn torn_disks(draws: &mut Draws) -> Scenario {
+pub(super) fn torn_disks(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws) + secs(2);
@@ -232,7 +232,7 @@ pub(super) fn torn_disks(draws: &mut Draws) -> Scenario {
 }
 
 /// The new nodes have never heard the dead one and must not delay the verdict on it.
-pub(super) fn newcomers(draws: &mut Draws) -> Scenario {
+pub(super) fn newcomers(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let (at, gone) = (settled(draws), one_of(draws, nodes));
     let seed = (gone + 1) % nodes;
@@ -247,7 +247,7 @@ pub(super) fn newcomers(draws: &mut Draws) -> Scenario {
 }
 
 /// The leaving node repeats its leave message, and goes without an acknowledgement after five seconds.
-pub(super) fn unheard_leave(draws: &mut Draws) -> Scenario {
+pub(super) fn unheard_leave(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let (at, gone) = (settled(draws), one_of(draws, nodes));
     let deaf = (gone + 1 + draws.below(nodes as u64 - 1) as usize) % nodes;
@@ -260,7 +260,7 @@ pub(super) fn unheard_leave(draws: &mut Draws) -> Scenario {
 }
 
 /// No acknowledgement arrives, so the node has to give up waiting.
-pub(super) fn lonely_leave(draws: &mut Draws) -> Scenario {
+pub(super) fn lonely_leave(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let (at, gone) = (settled(draws), one_of(draws, nodes));
     Scenario::new("")
@@ -272,7 +272,7 @@ pub(super) fn lonely_leave(draws: &mut Draws) -> Scenario {
 }
 
 /// The surviving nodes find so many dead members that they do not dial all of them at once.
-pub(super) fn most_die(draws: &mut Draws) -> Scenario {
+pub(super) fn most_die(draws: &mut Rng) -> Scenario {
     let nodes = 22;
     let at = settled(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
@@ -283,13 +283,13 @@ pub(super) fn most_die(draws: &mut Draws) -> Scenario {
 }
 
 /// The dead node is dialled less and less often, but must be back as quickly as any other.
-pub(super) fn long_dead(draws: &mut Draws) -> Scenario {
+pub(super) fn long_dead(draws: &mut Rng) -> Scenario {
     let nodes = 3 + draws.below(3) as usize;
     dead_for(draws, nodes, |draws| secs(120 + draws.below(60)))
 }
 
 /// The node that is left alone retries the addresses it once joined through.
-pub(super) fn pair(draws: &mut Draws) -> Scenario {
+pub(super) fn pair(draws: &mut Rng) -> Scenario {
     let at = settled(draws);
     let back = at + secs(25 + draws.below(40));
     Scenario::new("")
@@ -301,7 +301,7 @@ pub(super) fn pair(draws: &mut Draws) -> Scenario {
 }
 
 /// Lost packets of a process arrive after its successor has started: messages from a former life.
-pub(super) fn late_echoes(draws: &mut Draws) -> Scenario {
+pub(super) fn late_echoes(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes).over(LinkModel::lan().with_loss(0.15));
     let mut at = settled(draws);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_testkit::scenario::{Act, Scenario};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::{few, ms, one_of, secs, settled, some_of};
 
@@ -13,7 +13,7 @@ fn with_lifelines() -> Scenario {
 
 /// The paths may have a round trip of 120 ms, and `buggify!` may delay the loops: detection still takes a fraction of
 /// the failure timeout.
-pub(super) fn killed(draws: &mut Draws) -> Scenario {
+pub(super) fn killed(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let at = settled(draws);
     let killed = one_of(draws, nodes);
@@ -22,7 +22,7 @@ pub(super) fn killed(draws: &mut Draws) -> Scenario {
 }
 
 /// Killed and paused nodes are equally silent, but only the killed one is dead.
-pub(super) fn killed_or_stopped(draws: &mut Draws) -> Scenario {
+pub(super) fn killed_or_stopped(draws: &mut Rng) -> Scenario {
     let nodes = 5 + few(draws);
     let at = settled(draws);
     let chosen = some_of(draws, nodes, 3);
@@ -35,7 +35,7 @@ pub(super) fn killed_or_stopped(draws: &mut Draws) -> Scenario {
 }
 
 /// A proxy restarts or a firewall rejects connections: some or all observers hear that the process has ended.
-pub(super) fn forged_ends(draws: &mut Draws) -> Scenario {
+pub(super) fn forged_ends(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut at = settled(draws);
     let mut scenario = with_lifelines().cluster(nodes);
@@ -51,7 +51,7 @@ pub(super) fn forged_ends(draws: &mut Draws) -> Scenario {
 
 /// If a single observer hears of the end, it counts as an ordinary suspicion. If a proxy restarts, all lifelines end,
 /// but the kernel still accepts new ones.
-pub(super) fn forged_of_stopped(draws: &mut Draws) -> Scenario {
+pub(super) fn forged_of_stopped(draws: &mut Rng) -> Scenario {
     let nodes = 3 + few(draws);
     let at = settled(draws);
     let chosen = some_of(draws, nodes, 2);

@@ -4,22 +4,22 @@ use std::time::Duration;
 
 use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::scenario::{Act, Limits, Scenario};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::{ms, one_of, secs, settled};
 
 /// Three to six nodes.
-const fn very_few(draws: &mut Draws) -> usize {
+const fn very_few(draws: &mut Rng) -> usize {
     3 + draws.below(4) as usize
 }
 
 /// A random node other than this one.
-const fn other(draws: &mut Draws, nodes: usize, than: usize) -> usize {
+const fn other(draws: &mut Rng, nodes: usize, than: usize) -> usize {
     (than + 1 + draws.below(nodes as u64 - 1) as usize) % nodes
 }
 
 /// Adds bursts of up to `messages` messages between random nodes at random times until `until`.
-fn with_bursts(mut scenario: Scenario, draws: &mut Draws, nodes: usize, messages: u64, until: Duration) -> Scenario {
+fn with_bursts(mut scenario: Scenario, draws: &mut Rng, nodes: usize, messages: u64, until: Duration) -> Scenario {
     let mut at = settled(draws);
     while at < until {
         let from = one_of(draws, nodes);
@@ -34,7 +34,7 @@ fn with_bursts(mut scenario: Scenario, draws: &mut Draws, nodes: usize, messages
 
 /// Each node has fewer slots for links than there are other nodes: dials wait for a slot, and unused links are closed
 /// to free one.
-pub(super) fn full_pools(draws: &mut Draws) -> Scenario {
+pub(super) fn full_pools(draws: &mut Rng) -> Scenario {
     let nodes = 4 + draws.below(3) as usize;
     let mut limits = Limits::default();
     limits.links = Some(1 + draws.below(2) as usize);
@@ -46,7 +46,7 @@ pub(super) fn full_pools(draws: &mut Draws) -> Scenario {
 
 /// Queues hold four messages, there is one request at a time, and receivers are slow. Then links close, and a receiver
 /// leaves.
-pub(super) fn full_queues(draws: &mut Draws) -> Scenario {
+pub(super) fn full_queues(draws: &mut Rng) -> Scenario {
     let nodes = very_few(draws);
     let mut limits = Limits::default();
     limits.queue = Some(4);
@@ -69,7 +69,7 @@ pub(super) fn full_queues(draws: &mut Draws) -> Scenario {
 
 /// All nodes start to talk to each other at the same moment. Of two crossing links one is dropped, and its work takes
 /// longer than the time it gets to finish.
-pub(super) fn crossed(draws: &mut Draws) -> Scenario {
+pub(super) fn crossed(draws: &mut Rng) -> Scenario {
     let nodes = very_few(draws);
     let mut limits = Limits::default();
     limits.handling_ms = Some(11_000);

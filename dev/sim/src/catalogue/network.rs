@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_testkit::net::{Bandwidth, Burst, Latency, LinkModel};
 use cluster_testkit::scenario::{Act, PathFault, Scenario};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::{few, ms, one_of, others, secs, settled, some_of};
 
@@ -12,13 +12,13 @@ use super::{few, ms, one_of, others, secs, settled, some_of};
 const REUNITED: Duration = secs(45);
 
 /// One random node, and all the others.
-fn one_against_all(draws: &mut Draws, nodes: usize) -> (Vec<usize>, Vec<usize>) {
+fn one_against_all(draws: &mut Rng, nodes: usize) -> (Vec<usize>, Vec<usize>) {
     let one = vec![one_of(draws, nodes)];
     let rest = others(nodes, &one);
     (one, rest)
 }
 
-pub(super) fn halves(draws: &mut Draws) -> Scenario {
+pub(super) fn halves(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let at = settled(draws);
     let left = some_of(draws, nodes, nodes / 2);
@@ -27,7 +27,7 @@ pub(super) fn halves(draws: &mut Draws) -> Scenario {
 }
 
 /// A fault between one node and all others that lasts `span.0` ms plus up to `span.1` ms.
-fn one_apart(draws: &mut Draws, span: (u64, u64), act: fn(Vec<usize>, Vec<usize>) -> Act) -> Scenario {
+fn one_apart(draws: &mut Rng, span: (u64, u64), act: fn(Vec<usize>, Vec<usize>) -> Act) -> Scenario {
     let nodes = few(draws);
     let at = settled(draws);
     let (one, rest) = one_against_all(draws, nodes);
@@ -35,17 +35,17 @@ fn one_apart(draws: &mut Draws, span: (u64, u64), act: fn(Vec<usize>, Vec<usize>
     Scenario::new("").cluster(nodes).at(at, act(one, rest)).at(at + span, Act::Heal).then_quiet(REUNITED)
 }
 
-pub(super) fn isolate_short(draws: &mut Draws) -> Scenario {
+pub(super) fn isolate_short(draws: &mut Rng) -> Scenario {
     one_apart(draws, (500, 4_300), Act::Split).expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn isolate_long(draws: &mut Draws) -> Scenario {
+pub(super) fn isolate_long(draws: &mut Rng) -> Scenario {
     one_apart(draws, (9_000, 30_000), Act::Split)
 }
 
 /// The two mute nodes cast two votes against the node they cannot hear. None of the others, which they can hear,
 /// contradicts: that must not be enough for a verdict.
-pub(super) fn two_mute(draws: &mut Draws) -> Scenario {
+pub(super) fn two_mute(draws: &mut Rng) -> Scenario {
     // Few enough nodes for both to get their turn as observers before the others declare them failed.
     let nodes = 5;
     let at = settled(draws);
@@ -63,7 +63,7 @@ pub(super) fn two_mute(draws: &mut Draws) -> Scenario {
     scenario.at(at + ms(9_000 + draws.below(20_000)), Act::Heal).then_quiet(REUNITED)
 }
 
-pub(super) fn bridge(draws: &mut Draws) -> Scenario {
+pub(super) fn bridge(draws: &mut Rng) -> Scenario {
     let nodes = few(draws).max(7);
     let at = settled(draws);
     let bridge = one_of(draws, nodes);
@@ -76,21 +76,21 @@ pub(super) fn bridge(draws: &mut Draws) -> Scenario {
         .then_quiet(REUNITED)
 }
 
-pub(super) fn deaf(draws: &mut Draws) -> Scenario {
+pub(super) fn deaf(draws: &mut Rng) -> Scenario {
     one_apart(draws, (1_000, 20_000), |one, rest| Act::Cut { from: rest, to: one })
 }
 
-pub(super) fn mute(draws: &mut Draws) -> Scenario {
+pub(super) fn mute(draws: &mut Rng) -> Scenario {
     one_apart(draws, (1_000, 20_000), |one, rest| Act::Cut { from: one, to: rest })
 }
 
 /// The node hears that it is suspected, but its refutation is lost.
-pub(super) fn mute_short(draws: &mut Draws) -> Scenario {
+pub(super) fn mute_short(draws: &mut Rng) -> Scenario {
     let scenario = one_apart(draws, (1_500, 3_000), |one, rest| Act::Cut { from: one, to: rest });
     scenario.expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn flip_flop(draws: &mut Draws) -> Scenario {
+pub(super) fn flip_flop(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut at = settled(draws);
     let (one, rest) = one_against_all(draws, nodes);
@@ -105,7 +105,7 @@ pub(super) fn flip_flop(draws: &mut Draws) -> Scenario {
 }
 
 /// A lossy network on which one node dies, followed by a clean one.
-pub(super) fn lossy(draws: &mut Draws, loss: f64) -> Scenario {
+pub(super) fn lossy(draws: &mut Rng, loss: f64) -> Scenario {
     let nodes = few(draws);
     let crash = Act::Crash(one_of(draws, nodes));
     let at = settled(draws) + secs(20);
@@ -121,7 +121,7 @@ pub(super) fn lossy(draws: &mut Draws, loss: f64) -> Scenario {
 }
 
 /// A minute over these links, followed by a clean network. No member may be declared failed.
-fn minute_over(draws: &mut Draws, links: LinkModel) -> Scenario {
+fn minute_over(draws: &mut Rng, links: LinkModel) -> Scenario {
     let nodes = few(draws);
     Scenario::new("")
         .cluster(nodes)
@@ -131,24 +131,24 @@ fn minute_over(draws: &mut Draws, links: LinkModel) -> Scenario {
         .expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn bursts(draws: &mut Draws) -> Scenario {
+pub(super) fn bursts(draws: &mut Rng) -> Scenario {
     let burst = Burst { begin: 0.01, end: 0.15, loss: 0.8 };
     minute_over(draws, LinkModel { burst: Some(burst), ..LinkModel::lan() })
 }
 
-pub(super) fn bimodal(draws: &mut Draws) -> Scenario {
+pub(super) fn bimodal(draws: &mut Rng) -> Scenario {
     minute_over(draws, LinkModel::lan().with_latency(Latency::Bimodal(ms(1), ms(60), 0.1)))
 }
 
-pub(super) fn disorder(draws: &mut Draws) -> Scenario {
+pub(super) fn disorder(draws: &mut Rng) -> Scenario {
     minute_over(draws, LinkModel { duplicate: 0.1, reorder: 0.1, ..LinkModel::lan() })
 }
 
-pub(super) fn damaged(draws: &mut Draws) -> Scenario {
+pub(super) fn damaged(draws: &mut Rng) -> Scenario {
     minute_over(draws, LinkModel { damage: 0.01, ..LinkModel::lan() })
 }
 
-pub(super) fn swizzle(draws: &mut Draws) -> Scenario {
+pub(super) fn swizzle(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let clogged = some_of(draws, nodes, nodes / 2);
     let mut scenario = Scenario::new("").cluster(nodes);
@@ -170,7 +170,7 @@ pub(super) fn swizzle(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(REUNITED)
 }
 
-pub(super) fn thin_link(draws: &mut Draws) -> Scenario {
+pub(super) fn thin_link(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     // 32 kB/s, with a queue of half a second.
     let bandwidth = Some(Bandwidth { bytes_per_s: 32_000, queue_bytes: 16_000 });
@@ -184,7 +184,7 @@ pub(super) fn thin_link(draws: &mut Draws) -> Scenario {
         .expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn simultaneous(draws: &mut Draws) -> Scenario {
+pub(super) fn simultaneous(draws: &mut Rng) -> Scenario {
     let nodes = 3 + draws.below(4) as usize;
     let latency = Latency::Constant(ms(5 + draws.below(40)));
     let mut scenario = Scenario::new("").cluster(nodes).over(LinkModel::lan().with_latency(latency));
@@ -197,7 +197,7 @@ pub(super) fn simultaneous(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(secs(40)).expecting(|e| e.calm = true)
 }
 
-pub(super) fn wide(draws: &mut Draws) -> Scenario {
+pub(super) fn wide(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let crash = Act::Crash(one_of(draws, nodes));
     Scenario::new("")
@@ -209,7 +209,7 @@ pub(super) fn wide(draws: &mut Draws) -> Scenario {
 }
 
 /// No member may be declared failed: all other nodes hear both.
-pub(super) fn pair_cut(draws: &mut Draws) -> Scenario {
+pub(super) fn pair_cut(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let pair = some_of(draws, nodes, 2);
     let at = settled(draws);
@@ -218,7 +218,7 @@ pub(super) fn pair_cut(draws: &mut Draws) -> Scenario {
     scenario.expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn ring(draws: &mut Draws) -> Scenario {
+pub(super) fn ring(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let at = settled(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
@@ -229,7 +229,7 @@ pub(super) fn ring(draws: &mut Draws) -> Scenario {
     scenario.at(at + ms(2_000 + draws.below(28_000)), Act::Heal).then_quiet(REUNITED)
 }
 
-pub(super) fn zone_away(draws: &mut Draws) -> Scenario {
+pub(super) fn zone_away(draws: &mut Rng) -> Scenario {
     let nodes = few(draws).max(6);
     let mut scenario = Scenario::new("").cluster(nodes);
     for node in 0..nodes {
@@ -242,7 +242,7 @@ pub(super) fn zone_away(draws: &mut Draws) -> Scenario {
     scenario.at(at, Act::Split(inside, outside)).at(back, Act::Heal).then_quiet(REUNITED)
 }
 
-pub(super) fn clogged(draws: &mut Draws) -> Scenario {
+pub(super) fn clogged(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -258,7 +258,7 @@ pub(super) fn clogged(draws: &mut Draws) -> Scenario {
 }
 
 /// Links that had discovered a larger MTU must notice that it has shrunk. Shorter packets pass all the time.
-pub(super) fn narrow(draws: &mut Draws) -> Scenario {
+pub(super) fn narrow(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let at = settled(draws);
     let (one, rest) = one_against_all(draws, nodes);

@@ -4,11 +4,11 @@ use cluster_testkit::internal::{swarm_faults, swarm_links};
 use cluster_testkit::net::LinkModel;
 use cluster_testkit::scenario::{Act, Scenario};
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::{few, ms, one_of, secs, settled, some_of};
 
-pub(super) fn pauses(draws: &mut Draws) -> Scenario {
+pub(super) fn pauses(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -23,7 +23,7 @@ pub(super) fn pauses(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(secs(30)).expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn long_pause(draws: &mut Draws) -> Scenario {
+pub(super) fn long_pause(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let (at, node) = (settled(draws), one_of(draws, nodes));
     let span = ms(10_000 + draws.below(50_000));
@@ -31,7 +31,7 @@ pub(super) fn long_pause(draws: &mut Draws) -> Scenario {
 }
 
 /// The node runs for a tenth of the time, in short slices.
-pub(super) fn starved(draws: &mut Draws) -> Scenario {
+pub(super) fn starved(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let node = one_of(draws, nodes);
     let mut scenario = Scenario::new("").cluster(nodes);
@@ -45,7 +45,7 @@ pub(super) fn starved(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(secs(30)).expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn clock_steps(draws: &mut Draws) -> Scenario {
+pub(super) fn clock_steps(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -58,7 +58,7 @@ pub(super) fn clock_steps(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(secs(30)).expecting(|e| e.calm = true)
 }
 
-pub(super) fn closed_links(draws: &mut Draws) -> Scenario {
+pub(super) fn closed_links(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -71,7 +71,7 @@ pub(super) fn closed_links(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(secs(30)).expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn ping_pong(draws: &mut Draws) -> Scenario {
+pub(super) fn ping_pong(draws: &mut Rng) -> Scenario {
     let nodes = 3 + draws.below(3) as usize;
     let mut scenario = Scenario::new("").cluster(nodes).over(LinkModel::lan().with_loss(draws.fraction() * 0.05));
     let mut at = settled(draws);
@@ -89,7 +89,7 @@ pub(super) fn ping_pong(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(secs(90)).expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn blocked_application(draws: &mut Draws) -> Scenario {
+pub(super) fn blocked_application(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let at = settled(draws);
     let node = one_of(draws, nodes);
@@ -103,7 +103,7 @@ pub(super) fn blocked_application(draws: &mut Draws) -> Scenario {
 }
 
 /// Chooses a subset of all fault families and applies each at random times.
-pub(super) fn everything(draws: &mut Draws) -> Scenario {
+pub(super) fn everything(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     scenario = scenario.over(swarm_links(draws));
@@ -114,7 +114,7 @@ pub(super) fn everything(draws: &mut Draws) -> Scenario {
     scenario.at(end, Act::Links(LinkModel::lan())).then_quiet(secs(60))
 }
 
-pub(super) fn idle(draws: &mut Draws) -> Scenario {
+pub(super) fn idle(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     Scenario::new("").cluster(nodes).then_quiet(secs(300)).expecting(|e| {
         e.calm = true;
@@ -124,7 +124,7 @@ pub(super) fn idle(draws: &mut Draws) -> Scenario {
     })
 }
 
-pub(super) fn quiet_week(draws: &mut Draws) -> Scenario {
+pub(super) fn quiet_week(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     Scenario::new("").cluster(nodes).then_quiet(secs(7 * 24 * 3_600)).expecting(|e| {
         e.calm = true;
@@ -133,7 +133,7 @@ pub(super) fn quiet_week(draws: &mut Draws) -> Scenario {
 }
 
 /// In the end, all nodes must know the latest version.
-pub(super) fn metadata(draws: &mut Draws) -> Scenario {
+pub(super) fn metadata(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -147,7 +147,7 @@ pub(super) fn metadata(draws: &mut Draws) -> Scenario {
 }
 
 /// The last node stays down, and the others restart in turn. Each must learn what the last one said about itself.
-pub(super) fn overlapping_restarts(draws: &mut Draws) -> Scenario {
+pub(super) fn overlapping_restarts(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let (down, mut at) = (nodes - 1, settled(draws));
     // A list carries only short metadata.
@@ -167,7 +167,7 @@ pub(super) fn overlapping_restarts(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(secs(60))
 }
 
-pub(super) fn broadcasts(draws: &mut Draws) -> Scenario {
+pub(super) fn broadcasts(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -182,14 +182,14 @@ pub(super) fn broadcasts(draws: &mut Draws) -> Scenario {
 }
 
 /// The node's transport acknowledges what arrives, but nothing handles it.
-pub(super) fn half_dead(draws: &mut Draws) -> Scenario {
+pub(super) fn half_dead(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let (at, node) = (settled(draws), one_of(draws, nodes));
     let span = ms(1_000 + draws.below(40_000));
     Scenario::new("").cluster(nodes).at(at, Act::HalfStop(node)).at(at + span, Act::Resume(node)).then_quiet(secs(45))
 }
 
-pub(super) fn rotation(draws: &mut Draws) -> Scenario {
+pub(super) fn rotation(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -204,7 +204,7 @@ pub(super) fn rotation(draws: &mut Draws) -> Scenario {
     scenario.then_quiet(secs(30)).expecting(|e| e.no_failures = true)
 }
 
-pub(super) fn drifting(draws: &mut Draws) -> Scenario {
+pub(super) fn drifting(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     for node in 0..nodes {
@@ -215,7 +215,7 @@ pub(super) fn drifting(draws: &mut Draws) -> Scenario {
 }
 
 /// Queues overflow, lanes fill up and links close mid-transfer: each message must have exactly one known outcome.
-pub(super) fn bursts(draws: &mut Draws) -> Scenario {
+pub(super) fn bursts(draws: &mut Rng) -> Scenario {
     let nodes = 3 + draws.below(3) as usize;
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);

@@ -1,12 +1,12 @@
 //! Services that nodes depend on: address translation, certificates that expire and name resolution.
 
 use cluster_testkit::scenario::{Act, Limits, NameFault, Scenario};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::{few, ms, one_of, secs, settled};
 
 /// QUIC moves a link to the new address with the next packet. No member may be declared failed.
-pub(super) fn rebound(draws: &mut Draws) -> Scenario {
+pub(super) fn rebound(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -27,7 +27,7 @@ pub(super) fn rebound(draws: &mut Draws) -> Scenario {
 
 /// Existing links survive the expiry. A node that loses a link gets it back once it has a new certificate; the last
 /// node never gets one.
-pub(super) fn expiry(draws: &mut Draws) -> Scenario {
+pub(super) fn expiry(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     let mut at = settled(draws);
@@ -51,7 +51,7 @@ pub(super) fn expiry(draws: &mut Draws) -> Scenario {
 }
 
 /// All nodes renew their certificates in time, and no node loses a link before it has a replacement.
-pub(super) fn short_lived(draws: &mut Draws) -> Scenario {
+pub(super) fn short_lived(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut limits = Limits::default();
     limits.certificate_grace_ms = Some(draws.below(5_000));
@@ -70,7 +70,7 @@ pub(super) fn short_lived(draws: &mut Draws) -> Scenario {
 }
 
 /// A node that gets no answer asks again, and joins once the names resolve. Running nodes need no names.
-pub(super) fn names(draws: &mut Draws) -> Scenario {
+pub(super) fn names(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario { names: true, ..Scenario::new("").cluster(nodes) };
     let mut at = settled(draws);

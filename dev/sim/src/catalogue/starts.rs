@@ -1,12 +1,12 @@
 //! Clusters that form.
 
 use cluster_testkit::scenario::{Act, Scenario};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::{few, ms, one_of, secs, settled};
 
 /// All nodes start within half a second and join through the first.
-pub(super) fn cold(draws: &mut Draws, nodes: usize) -> Scenario {
+pub(super) fn cold(draws: &mut Rng, nodes: usize) -> Scenario {
     let mut scenario = Scenario::new("").at(ms(0), Act::Start { node: 0, seeds: vec![] });
     let mut at: Vec<u64> = (1..nodes).map(|_| draws.below(500)).collect();
     at.sort_unstable();
@@ -19,7 +19,7 @@ pub(super) fn cold(draws: &mut Draws, nodes: usize) -> Scenario {
     })
 }
 
-pub(super) fn mass_join(draws: &mut Draws) -> Scenario {
+pub(super) fn mass_join(draws: &mut Rng) -> Scenario {
     let mut scenario = Scenario::new("").cluster(3);
     let mut at: Vec<u64> = (3..203).map(|_| 5_000 + draws.below(1_000)).collect();
     at.sort_unstable();
@@ -32,7 +32,7 @@ pub(super) fn mass_join(draws: &mut Draws) -> Scenario {
     })
 }
 
-pub(super) fn dead_seeds(draws: &mut Draws) -> Scenario {
+pub(super) fn dead_seeds(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     // These numbers never have a node.
@@ -46,7 +46,7 @@ pub(super) fn dead_seeds(draws: &mut Draws) -> Scenario {
 }
 
 /// The paused node's kernel accepts packets, but the node never answers them.
-pub(super) fn stalled_seed(draws: &mut Draws) -> Scenario {
+pub(super) fn stalled_seed(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let at = ms(5_000 + draws.below(1_000));
     let stopped = draws.below(nodes as u64) as usize;
@@ -63,7 +63,7 @@ pub(super) fn stalled_seed(draws: &mut Draws) -> Scenario {
         })
 }
 
-pub(super) fn late_seed(draws: &mut Draws) -> Scenario {
+pub(super) fn late_seed(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let late = nodes - 1;
     let mut scenario = Scenario::new("");
@@ -80,7 +80,7 @@ pub(super) fn late_seed(draws: &mut Draws) -> Scenario {
 }
 
 /// Each new node's first seed crashes, leaves or is paused at about the moment it is asked; its second seed is healthy.
-pub(super) fn failing_seeds(draws: &mut Draws) -> Scenario {
+pub(super) fn failing_seeds(draws: &mut Rng) -> Scenario {
     let nodes = few(draws);
     let mut scenario = Scenario::new("").cluster(nodes);
     scenario.limits.handshakes = (draws.below(2) == 0).then_some(2);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
-pub(crate) fn pick<T: Copy>(draws: &mut Draws, among: &[T]) -> T {
+pub(crate) fn pick<T: Copy>(draws: &mut Rng, among: &[T]) -> T {
     among[draws.below(among.len() as u64) as usize]
 }
 
 /// In whole milliseconds, as schedules are.
-pub(crate) fn up_to(draws: &mut Draws, max: Duration) -> Duration {
+pub(crate) fn up_to(draws: &mut Rng, max: Duration) -> Duration {
     Duration::from_millis(draws.below(max.as_millis() as u64))
 }

@@ -21,7 +21,7 @@ use async_trait::async_trait;
 use cluster_manager::Cluster;
 use cluster_manager::layers::{Layer, LayerError, LayerRequest, metric};
 use cluster_manager::metrics::{Definition, Kind};
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -82,7 +82,7 @@ fn change_timeout(handler_time: Duration) -> Duration {
 async fn from_store<T>(call: impl Future<Output = io::Result<T>>) -> Result<T, LayerError> {
     bounded(call)
         .await
-        .map_err(|error| LayerError::Unavailable(format!("the store cannot be read: {}", in_words(&error))))
+        .map_err(|error| LayerError::Unavailable(format!("the store cannot be read: {}", display_chain(&error))))
 }
 
 /// Adds a record's value to an object under this name, or its bytes if it is damaged.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 
-use cluster_manager::types::{Draws, Seed};
+use cluster_manager::types::{Rng, Seed};
 
 use super::*;
 use crate::encoding::message_id::{PLAIN_MESSAGE, Sender, numbered, sent_by};
@@ -88,7 +88,7 @@ impl World {
 }
 
 /// Each sender has one commit under way, which ends at a drawn tick.
-fn send(world: &mut World, commits: &mut [(u64, Vec<Message>)], sent: &mut u64, draws: &mut Draws) {
+fn send(world: &mut World, commits: &mut [(u64, Vec<Message>)], sent: &mut u64, draws: &mut Rng) {
     for (sender, (ends, messages)) in (0..).zip(commits) {
         if *ends > world.tick {
             continue;

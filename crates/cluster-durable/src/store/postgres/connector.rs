@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::types::sync::Mutex;
 use futures_util::TryFutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -308,7 +308,7 @@ async fn drive(mut connection: tokio_postgres::Connection<Socket, impl AsyncRead
                 "a commit's wait for the synchronous standby was cancelled: see the standby".to_owned()
             }
             Ok(_) => continue,
-            Err(error) => in_words(&error),
+            Err(error) => display_chain(&error),
         };
         tracing::warn!(problem, "a connection to PostgreSQL has ended");
         return;

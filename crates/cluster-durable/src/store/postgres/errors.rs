@@ -6,7 +6,7 @@
 use std::error::Error as _;
 use std::io;
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use tokio_postgres::Error;
 
 use crate::store::closure::HEAD_IS_GONE;
@@ -17,7 +17,7 @@ const NO_DATA_FOUND: &str = "P0002";
 
 /// Converts an error without the server's details, which can hold the values of a row.
 pub(super) fn describe(error: Error) -> StoreError {
-    let Some(refusal) = error.as_db_error() else { return kind_without_answer(&error).with(in_words(&error)) };
+    let Some(refusal) = error.as_db_error() else { return kind_without_answer(&error).with(display_chain(&error)) };
     let code = refusal.code().code();
     let mut described = kind_of(code, refusal.message()).with(refusal.message());
     described.code = Some(code.to_owned());

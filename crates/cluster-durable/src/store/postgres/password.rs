@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use cluster_manager::pool::{in_words, input};
+use cluster_manager::pool::{display_chain, input};
 use tokio_postgres::Config;
 
 use super::fields::{Fields, Variables};
@@ -52,8 +52,9 @@ impl Password {
     ) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         let for_all = |password: Option<Vec<u8>>| Ok(vec![password; servers.len()]);
         if let Some(callback) = &self.callback {
-            let failed =
-                |error| StoreErrorKind::Other.with(format!("the password's callback failed: {}", in_words(&error)));
+            let failed = |error| {
+                StoreErrorKind::Other.with(format!("the password's callback failed: {}", display_chain(&error)))
+            };
             return for_all(Some(callback().await.map_err(failed)?.into()));
         }
         match &self.source {

@@ -9,7 +9,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use tokio_postgres::Config;
 
 use super::fields::{Fields, LIKE_LIBPQ, Variables};
@@ -263,8 +263,9 @@ fn common(fields: &mut Fields) -> Result<Config, String> {
         }
     }
     let quoted = |key| Some(format!("{key}='{}' ", fields.take(key)?.replace('\\', "\\\\").replace('\'', "\\'")));
-    let mut config: Config =
-        String::from_iter(OF_THE_DRIVER.into_iter().filter_map(quoted)).parse().map_err(|error| in_words(&error))?;
+    let mut config: Config = String::from_iter(OF_THE_DRIVER.into_iter().filter_map(quoted))
+        .parse()
+        .map_err(|error| display_chain(&error))?;
     if config.get_connect_timeout().is_none() {
         config.connect_timeout(Duration::from_secs(2));
     }

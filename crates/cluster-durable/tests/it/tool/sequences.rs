@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_durable::store::{self, Commit, Group, Store};
-use cluster_manager::types::{Draws, Seed};
+use cluster_manager::types::{Rng, Seed};
 use outside_tools::{sized, skip_without};
 use rusqlite::{Connection, OpenFlags};
 
@@ -72,7 +72,7 @@ impl Holdings {
 
 struct Operator<'a> {
     stores: &'a Stores,
-    draws: Draws,
+    draws: Rng,
     is_planted: bool,
     urls: [String; 2],
     holdings: [Holdings; 2],

@@ -4,7 +4,7 @@ use cluster_types::{Instant, NodeId};
 
 use crate::swim::Swim;
 use crate::swim::standing::newcomers::Welcome;
-use crate::swim::standing::quorum::Standing;
+use crate::swim::standing::quorum::MajorityStanding;
 
 impl Swim {
     /// From now on, this node pings its observers often enough to know its standing, even when its scheduled probes are
@@ -15,7 +15,7 @@ impl Swim {
 
     /// How this node stands with the other members.
     #[must_use]
-    pub fn standing(&self, now: Instant) -> Standing {
+    pub fn standing(&self, now: Instant) -> MajorityStanding {
         self.shared.quorum.standing(now, self.shared.leaving.is_some())
     }
 

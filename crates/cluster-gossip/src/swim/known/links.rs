@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Claim, Life, NodeId};
 
 use super::view::View;
@@ -75,6 +75,6 @@ impl Links {
 }
 
 /// One of these nodes, at random.
-pub(crate) fn any_of(nodes: &[NodeId], draws: &mut Draws) -> Option<NodeId> {
+pub(crate) fn any_of(nodes: &[NodeId], draws: &mut Rng) -> Option<NodeId> {
     nodes.get(draws.below(nodes.len() as u64) as usize).cloned()
 }

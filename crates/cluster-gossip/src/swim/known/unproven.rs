@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Claim, Instant, NodeId, State};
 
 use super::view::{MemberRecord, View};
@@ -186,7 +186,7 @@ impl UnprovenMembers {
         now: Instant,
         peers: &[NodeId],
         view: &View,
-        draws: &mut Draws,
+        draws: &mut Rng,
     ) -> Option<(NodeId, Vec<NodeId>)> {
         let mut live: Vec<_> = self.by_name.iter().filter(|(node, _)| view.is_live(node)).collect();
         if live.is_empty() || peers.is_empty() {

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Instant, NodeId};
 
 use crate::swim::known::links::{Links, any_of};
@@ -98,7 +98,7 @@ impl MetadataFetches {
         now: Instant,
         view: &View,
         links: &Links,
-        draws: &mut Draws,
+        draws: &mut Rng,
     ) -> BTreeMap<NodeId, Vec<NodeId>> {
         let mut asked: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
         if now < self.again.min(self.soon) {

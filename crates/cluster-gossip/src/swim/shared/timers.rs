@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Instant, NodeId};
 
 use crate::config::SwimConfig;
@@ -52,7 +52,7 @@ impl SyncPartner {
 }
 
 impl Timers {
-    pub(crate) fn new(now: Instant, config: &SwimConfig, draws: &mut Draws) -> Self {
+    pub(crate) fn new(now: Instant, config: &SwimConfig, draws: &mut Rng) -> Self {
         // Spread over the period, so that nodes that start together do not probe together.
         let phase = config.budget.period().mul_f64(draws.fraction());
         Self {
@@ -77,11 +77,11 @@ impl Timers {
     }
 
     /// Compares views soon rather than at the next regular time, because a link came up or a difference was found.
-    pub(crate) fn sync_soon(&mut self, now: Instant, draws: &mut Draws) {
+    pub(crate) fn sync_soon(&mut self, now: Instant, draws: &mut Rng) {
         self.next_sync = self.next_sync.min(now + SYNC_SOON.mul_f64(1.0 + draws.fraction()));
     }
 
-    pub(crate) fn sync_soon_with(&mut self, now: Instant, partner: SyncPartner, draws: &mut Draws) {
+    pub(crate) fn sync_soon_with(&mut self, now: Instant, partner: SyncPartner, draws: &mut Rng) {
         self.sync_partner = partner;
         self.sync_soon(now, draws);
     }

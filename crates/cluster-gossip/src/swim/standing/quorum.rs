@@ -16,7 +16,7 @@ use crate::swim::known::view::View;
 /// How a node stands with the other members, as far as it can tell by itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "quorum")]
-pub enum Standing {
+pub enum MajorityStanding {
     /// A majority has answered it lately.
     Good {
         /// Until then, no member in good standing declares it failed because of silence, whatever happens.
@@ -66,7 +66,7 @@ struct Missing {
     is_outlived: bool,
 }
 
-/// The evidence for a [`Standing`].
+/// The evidence for a [`MajorityStanding`].
 #[derive(Debug, Default)]
 pub(crate) struct QuorumTracker {
     /// The last ping to each member: its number, and when it was first sent. A gap of this node does not change these
@@ -231,14 +231,14 @@ impl QuorumTracker {
         self.next_check = self.next_check.map(|_| self.counts_since);
     }
 
-    pub(crate) fn standing(&self, now: Instant, is_leaving: bool) -> Standing {
+    pub(crate) fn standing(&self, now: Instant, is_leaving: bool) -> MajorityStanding {
         // The others take over from a node that leaves as soon as they hear of it.
         if is_leaving || (self.good_until <= now && self.accusers.is_empty()) {
-            Standing::Isolated { since: self.good_until.min(now) }
+            MajorityStanding::Isolated { since: self.good_until.min(now) }
         } else if self.good_until > now {
-            Standing::Good { until: self.good_until, epoch: self.epoch + self.verdicts_heard }
+            MajorityStanding::Good { until: self.good_until, epoch: self.epoch + self.verdicts_heard }
         } else {
-            Standing::Suspected { by: self.accusers.keys().cloned().collect() }
+            MajorityStanding::Suspected { by: self.accusers.keys().cloned().collect() }
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster_gossip::keys::{KeyBatch, KeyTable, MemberKeys, Replica, Writer};
 use cluster_gossip::seal::{CertificateTag, Checked, Proof, Seal};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Instant, Life, NodeId, Seed};
 
 fn hash_of(value: impl Hash) -> u64 {
@@ -98,7 +98,7 @@ pub(crate) struct Net {
     pub(crate) shown: Vec<(usize, NodeId, Option<MemberKeys>)>,
     queue: BTreeMap<(Instant, u64), (usize, Life, Event)>,
     queued: u64,
-    draws: Draws,
+    draws: Rng,
 }
 
 impl Net {

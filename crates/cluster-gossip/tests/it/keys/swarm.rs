@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_gossip::keys::{Cursor, Item, KeyBatch, MemberKeys, Message, Offer, Part};
 use cluster_sites::internal::Bug;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Life, NodeId, Seed};
 use proptest::prelude::*;
 
@@ -45,7 +45,7 @@ fn ring(reach: usize) -> impl Iterator<Item = (usize, usize)> {
 }
 
 /// Forges values, halves batches, replays old versions, holds back new ones, and offers what does not exist.
-fn liar(mut draws: Draws) -> Tamper {
+fn liar(mut draws: Rng) -> Tamper {
     let mut old: BTreeMap<NodeId, Part> = BTreeMap::new();
     Box::new(move |from, bytes| {
         if from != LIAR {

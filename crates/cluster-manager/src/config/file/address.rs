@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 
-use crate::joining::join::Seed as JoinSeed;
+use crate::joining::join::JoinSeed;
 
 /// An address of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]

@@ -265,5 +265,5 @@ fn an_advertised_address_takes_the_bound_port_and_is_refused_without_one() {
     let config = ClusterConfig::from_toml("bind = '0.0.0.0:7000'\nadvertise = '192.0.2.7'").unwrap();
     assert_eq!(config.advertise, Some(([192, 0, 2, 7], 7000).into()));
     let error = ClusterConfig::from_toml("bind = '0.0.0.0:0'\nadvertise = '192.0.2.7'").unwrap_err();
-    assert!(in_words(&error).contains("needs a port"), "{error}");
+    assert!(display_chain(&error).contains("needs a port"), "{error}");
 }

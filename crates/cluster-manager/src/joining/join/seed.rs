@@ -24,14 +24,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 #[doc(alias = "bootstrap address")]
-pub enum Seed {
+pub enum JoinSeed {
     /// An address.
     Addr(SocketAddr),
     /// A name with a port. It is resolved again in each round, so that a seed that has moved is found.
     Name(String),
 }
 
-impl Seed {
+impl JoinSeed {
     /// The port of nodes that are started from a token, and of seeds that are written without one.
     pub const DEFAULT_PORT: u16 = 7946;
 
@@ -71,7 +71,7 @@ fn remedy(text: &str) -> &'static str {
     }
 }
 
-impl FromStr for Seed {
+impl FromStr for JoinSeed {
     type Err = SeedError;
 
     fn from_str(text: &str) -> Result<Self, SeedError> {
@@ -90,7 +90,7 @@ impl FromStr for Seed {
     }
 }
 
-impl TryFrom<String> for Seed {
+impl TryFrom<String> for JoinSeed {
     type Error = SeedError;
 
     fn try_from(text: String) -> Result<Self, SeedError> {
@@ -98,26 +98,26 @@ impl TryFrom<String> for Seed {
     }
 }
 
-impl From<Seed> for String {
-    fn from(seed: Seed) -> Self {
+impl From<JoinSeed> for String {
+    fn from(seed: JoinSeed) -> Self {
         seed.to_string()
     }
 }
 
 /// For `join(["db.internal:7000"])`. A text that is not a valid seed fails in the join, which says why.
-impl From<&str> for Seed {
+impl From<&str> for JoinSeed {
     fn from(text: &str) -> Self {
         text.parse().unwrap_or_else(|_invalid| Self::Name(text.to_owned()))
     }
 }
 
-impl From<SocketAddr> for Seed {
+impl From<SocketAddr> for JoinSeed {
     fn from(addr: SocketAddr) -> Self {
         Self::Addr(addr)
     }
 }
 
-impl fmt::Display for Seed {
+impl fmt::Display for JoinSeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Addr(addr) => addr.fmt(f),
@@ -139,7 +139,7 @@ mod tests {
             ("a:1 b:2", "these are several"),
             (&"x".repeat(100_000), "x…\" is not a valid seed"),
         ] {
-            let error = wrong.parse::<Seed>().unwrap_err().to_string();
+            let error = wrong.parse::<JoinSeed>().unwrap_err().to_string();
             assert!(error.contains(cause) && error.len() < 300, "{error}");
         }
     }
@@ -149,26 +149,26 @@ mod tests {
         for (short, whole) in
             [("db", "db:7946"), ("10.0.0.1", "10.0.0.1:7946"), ("[::1]", "[::1]:7946"), ("db:1", "db:1")]
         {
-            assert_eq!(Seed::with_default_port(short), whole.parse());
+            assert_eq!(JoinSeed::with_default_port(short), whole.parse());
         }
         for wrong in ["", "db:", "db:0", "fd00::1:7000", "10.0.0.256", "7000", &format!("clt1_{}", "a".repeat(72))] {
-            assert_eq!(Seed::with_default_port(wrong), Err(wrong.parse::<Seed>().unwrap_err()));
+            assert_eq!(JoinSeed::with_default_port(wrong), Err(wrong.parse::<JoinSeed>().unwrap_err()));
         }
     }
 
     #[test]
     fn addresses_and_names_are_told_apart_and_the_rest_is_refused() {
         for addr in ["10.0.0.1:7000", "[::1]:7000"] {
-            assert_eq!(addr.parse(), Ok(Seed::Addr(addr.parse().unwrap())));
+            assert_eq!(addr.parse(), Ok(JoinSeed::Addr(addr.parse().unwrap())));
         }
         for name in ["localhost:1", "db-0.db.prod.svc.cluster.local:65535", "n_1:7"] {
-            assert_eq!(name.parse(), Ok(Seed::Name(name.to_owned())));
-            assert_eq!(name.parse::<Seed>().unwrap().to_string(), name);
+            assert_eq!(name.parse(), Ok(JoinSeed::Name(name.to_owned())));
+            assert_eq!(name.parse::<JoinSeed>().unwrap().to_string(), name);
         }
         for wrong in
             ["", "db", "db:", ":7000", "db:0", "db:65536", "10.0.0.256:7000", "a b:1", "::1:7000", "http://db:1"]
         {
-            let error = wrong.parse::<Seed>().unwrap_err().to_string();
+            let error = wrong.parse::<JoinSeed>().unwrap_err().to_string();
             assert!(error.starts_with(&format!("{wrong:?} is not a valid seed")), "{error}");
         }
     }

@@ -9,7 +9,7 @@ fn at(ms: u64) -> Instant {
 
 fn join(retry: bool) -> (Join, [SocketAddr; 2]) {
     let addrs = ["10.0.0.1:1".parse().unwrap(), "10.0.0.2:1".parse().unwrap()];
-    let seeds = addrs.map(Seed::Addr);
+    let seeds = addrs.map(JoinSeed::Addr);
     (Join::new(seeds.to_vec(), retry, at(0), cluster_types::Seed::new(1)), addrs)
 }
 
@@ -69,7 +69,7 @@ fn without_retry_the_first_round_is_the_last() {
 
 #[test]
 fn a_name_is_looked_up_in_each_round_and_may_be_in_several_places() {
-    let seed: Seed = "db:7000".parse().unwrap();
+    let seed: JoinSeed = "db:7000".parse().unwrap();
     let mut join = Join::new(vec![seed.clone(), seed], true, at(0), cluster_types::Seed::new(1));
     assert_eq!(join.begin_round(at(0)), (vec![], vec!["db:7000".to_owned()]), "given twice, asked once");
     assert_eq!(join.step(at(1)), JoinStep::Wait);
@@ -104,14 +104,14 @@ fn a_name_is_looked_up_in_each_round_and_may_be_in_several_places() {
 #[test]
 fn seeds_and_addresses_over_the_limit_are_counted() {
     let addr = |n: usize| SocketAddr::from(([10, 0, (n / 250) as u8, 1], 1_000 + n as u16));
-    let seed: Seed = "db:7000".parse().unwrap();
+    let seed: JoinSeed = "db:7000".parse().unwrap();
     let mut join = Join::new(vec![seed.clone()], true, at(0), cluster_types::Seed::new(1));
     join.begin_round(at(0));
     let dials = join.handle_resolved("db:7000", Ok((0..ADDRESSES_MAX + 3).map(addr).collect()));
     assert_eq!((dials.len(), join.take_left_out(), join.take_left_out()), (ADDRESSES_MAX, 3, 0));
-    join.add((0..SEEDS_MAX - 1).map(|n| Seed::Addr(addr(n))).collect());
+    join.add((0..SEEDS_MAX - 1).map(|n| JoinSeed::Addr(addr(n))).collect());
     assert_eq!(join.take_left_out(), 0, "there is room for these");
-    join.add(vec![seed, Seed::Addr(addr(0)), Seed::Addr(addr(SEEDS_MAX)), Seed::Addr(addr(SEEDS_MAX + 1))]);
+    join.add(vec![seed, JoinSeed::Addr(addr(0)), JoinSeed::Addr(addr(SEEDS_MAX)), JoinSeed::Addr(addr(SEEDS_MAX + 1))]);
     assert_eq!(join.take_left_out(), 2, "those that it has need no room");
 }
 
@@ -120,7 +120,7 @@ fn seeds_and_addresses_over_the_limit_are_counted() {
 fn each_node_has_an_order_of_its_own() {
     let addrs: Vec<SocketAddr> = (1..=20).map(|n| SocketAddr::from(([10, 0, 0, n], 7))).collect();
     let order = |seed| {
-        let seeds = addrs.iter().copied().map(Seed::Addr).collect();
+        let seeds = addrs.iter().copied().map(JoinSeed::Addr).collect();
         Join::new(seeds, true, at(0), cluster_types::Seed::new(seed)).begin_round(at(0)).0
     };
     assert_ne!(order(1), order(2));

@@ -9,7 +9,7 @@ use cluster_types::sync::Mutex;
 use cluster_types::{Claim, Instant};
 use tokio::sync::Notify;
 
-use super::{SEEDS_MAX, Seed};
+use super::{JoinSeed, SEEDS_MAX};
 
 /// How long the dial of a join and its request for the list may take.
 const JOIN_MAX: Duration = Duration::from_secs(8);
@@ -21,7 +21,7 @@ const MANY_MEMBERS: usize = 8;
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     /// Locked for one read or write.
-    seeds: Mutex<BTreeSet<Seed>>,
+    seeds: Mutex<BTreeSet<JoinSeed>>,
     /// The addresses that a join is trying, and until when at most. Locked likewise.
     tried: Mutex<BTreeMap<SocketAddr, Instant>>,
     /// The addresses that the seeds last stood for. Locked likewise.
@@ -48,7 +48,7 @@ impl Watched {
     }
 
     /// Adds as many as there is room for.
-    pub(crate) fn add(&self, more: impl IntoIterator<Item = Seed>) {
+    pub(crate) fn add(&self, more: impl IntoIterator<Item = JoinSeed>) {
         let mut seeds = self.seeds.lock();
         let before = seeds.len();
         seeds.extend(more.into_iter().take(SEEDS_MAX - before));
@@ -59,11 +59,11 @@ impl Watched {
         }
     }
 
-    pub(crate) fn contains(&self, seed: &Seed) -> bool {
+    pub(crate) fn contains(&self, seed: &JoinSeed) -> bool {
         self.seeds.lock().contains(seed)
     }
 
-    pub(crate) fn all(&self) -> Vec<Seed> {
+    pub(crate) fn all(&self) -> Vec<JoinSeed> {
         self.seeds.lock().iter().cloned().collect()
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_lease::{Era, Record, Roster};
-use cluster_pool::in_words;
+use cluster_pool::display_chain;
 use serde::{Deserialize, Serialize};
 
 /// Tokens stay below this on the wire.
@@ -37,7 +37,7 @@ impl SavedLease {
             return Err(format!("its lease record allows no fencing token above {}", self.ceiling));
         }
         let roster =
-            |text: &str| text.parse::<Roster>().map_err(|e| format!("its lease cannot be used: {}", in_words(&e)));
+            |text: &str| text.parse::<Roster>().map_err(|e| format!("its lease cannot be used: {}", display_chain(&e)));
         let era = |SavedEra { number, roster: voters, longest }| {
             roster(&voters).map(|roster| Era { number, roster, longest })
         };

@@ -1,6 +1,6 @@
 //! A client follows the primary, and must never call the replica, whatever becomes of the primary.
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{ClusterBuilder, ConnectionConfig, ConnectionManager, Fate, Metadata, Retry, follow_members};
 use tokio::time::sleep;
 
@@ -57,7 +57,7 @@ async fn a_primary_that_steps_down_gets_no_call_and_the_error_says_why() {
     assert_no_call_is_answered(&client).await;
     let error = client.ask(&Name { after_ms: 0 }, Retry::Always, S).await.unwrap_err();
     assert_eq!(error.fate(), Fate::NotSent);
-    assert!(in_words(&error).contains("the filter of `follow_members`"), "{}", in_words(&error));
+    assert!(display_chain(&error).contains("the filter of `follow_members`"), "{}", display_chain(&error));
     assert!(client.get_connection_preferring(&"b".parse().unwrap()).await.is_err());
     set_role(&rig, "a", "primary").await;
     assert_eq!(in_use(&client).await, "a");

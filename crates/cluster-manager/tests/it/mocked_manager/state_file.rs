@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use cluster_manager::{Cluster, Host, Profile, State};
 use cluster_testkit::MemoryNet;
 use cluster_testkit::mocks::{MockResolver, MockStorage};
@@ -72,7 +72,7 @@ async fn saved_peers_are_remembered_and_an_unreadable_state_file_is_reported() {
     let mut storage = MockStorage::new();
     storage.expect_remove_unfinished().returning(|_| Ok(0));
     storage.expect_read().returning(|_| Err(std::io::ErrorKind::PermissionDenied.into()));
-    let error = in_words(&start(storage).unwrap_err());
+    let error = display_chain(&start(storage).unwrap_err());
     assert_eq!(error, "the state file state cannot be used (repair it, or give another path): permission denied");
 }
 

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_identity::Standing;
+use cluster_identity::CertificateStanding;
 use cluster_sites::reachable;
 use cluster_transport::transport::{CloseCode, LinkClass};
 
@@ -55,13 +55,17 @@ pub(crate) async fn watch(shared: Arc<Shared>) {
 /// Acts on the state of a link's certificates. `ending` has the links that are being replaced already.
 fn check(shared: &Arc<Shared>, link: Link, ending: &mut BTreeSet<LinkId>) {
     let reason = match link.connection().standing() {
-        Standing::Good => return,
-        Standing::Renewable(_) if link.class() != LinkClass::Control => return,
-        Standing::Expired(since) | Standing::Renewable(since) if since < shared.config.certificate_grace => return,
-        Standing::Expired(_) | Standing::Renewable(_) => "expired",
-        Standing::Untrusted => "issued by an authority that is no longer trusted",
-        Standing::Revoked => return link.close(CloseCode::REVOKED),
-        // `Standing` is `non_exhaustive`. A state that is not known here ends the link too.
+        CertificateStanding::Good => return,
+        CertificateStanding::Renewable(_) if link.class() != LinkClass::Control => return,
+        CertificateStanding::Expired(since) | CertificateStanding::Renewable(since)
+            if since < shared.config.certificate_grace =>
+        {
+            return;
+        }
+        CertificateStanding::Expired(_) | CertificateStanding::Renewable(_) => "expired",
+        CertificateStanding::Untrusted => "issued by an authority that is no longer trusted",
+        CertificateStanding::Revoked => return link.close(CloseCode::REVOKED),
+        // `CertificateStanding` is `non_exhaustive`. A state that is not known here ends the link too.
         _ => "no longer accepted",
     };
     if ending.insert(link.id()) {

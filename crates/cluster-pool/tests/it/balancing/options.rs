@@ -95,7 +95,7 @@ async fn a_request_may_have_headers_but_no_order_key() {
         let Err(RetryError::Operation { attempts: 1, source, .. }) = keyed.await else {
             panic!("it was not refused at once")
         };
-        assert!(cluster_pool::in_words(&source).contains("order_key"), "{source}");
+        assert!(cluster_pool::display_chain(&source).contains("order_key"), "{source}");
     }
     assert_eq!((rig.server(0).messages(), client.hosts()[0].failures), (1, 0));
 }

@@ -10,7 +10,7 @@ mod stores;
 
 use std::collections::BTreeMap;
 
-use cluster_manager::types::{Draws, Seed};
+use cluster_manager::types::{Rng, Seed};
 
 use crate::protocol::id::DiskId;
 use crate::protocol::keeper::Keeper;
@@ -31,7 +31,7 @@ type Action = Box<dyn FnOnce(&mut World)>;
 pub(super) type Counts = BTreeMap<&'static str, u64>;
 
 pub(super) struct World {
-    draws: Draws,
+    draws: Rng,
     odds: Odds,
     now: u64,
     events: BTreeMap<(u64, u64), Action>,
@@ -84,7 +84,7 @@ struct Odds {
     is_bounded: bool,
 }
 
-fn pick<T: Copy>(draws: &mut Draws, choices: &[T]) -> T {
+fn pick<T: Copy>(draws: &mut Rng, choices: &[T]) -> T {
     choices[draws.below(choices.len() as u64) as usize]
 }
 

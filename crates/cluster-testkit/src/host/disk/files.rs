@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use crate::scenario::DiskFault;
 
@@ -89,7 +89,7 @@ impl File {
     }
 
     /// The machine goes down: synced data stays, and the seed decides which of the other changes survive.
-    fn go_down(&mut self, fault: Option<DiskFault>, draws: &mut Draws) {
+    fn go_down(&mut self, fault: Option<DiskFault>, draws: &mut Rng) {
         let mut changes = std::mem::take(&mut self.unsafe_yet);
         let confirmed = std::mem::take(&mut self.confirmed);
         if fault == Some(DiskFault::TornWrite) && confirmed > 0 {
@@ -106,7 +106,7 @@ impl File {
 }
 
 /// The unsynced changes that survive: none, all up to a torn one, or a random subset.
-fn survivors(changes: &[Change], draws: &mut Draws) -> Vec<Change> {
+fn survivors(changes: &[Change], draws: &mut Rng) -> Vec<Change> {
     if changes.is_empty() {
         return Vec::new();
     }

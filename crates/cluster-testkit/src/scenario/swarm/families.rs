@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::ms;
 use crate::net::{Bandwidth, Latency, LinkModel};
@@ -100,14 +100,14 @@ impl Cluster {
     }
 
     /// Picks a random process for a fault and reserves it. Returns `None` if another fault controls it at that time.
-    fn take(&mut self, draws: &mut Draws, at: Duration, span: Duration) -> Option<usize> {
+    fn take(&mut self, draws: &mut Rng, at: Duration, span: Duration) -> Option<usize> {
         let node = draws.below(self.nodes as u64) as usize;
         let free = self.busy[node].iter().all(|(from, to)| at + span < *from || *to < at);
         free.then(|| self.busy[node].push((at, at + span)))?;
         Some(node)
     }
 
-    fn one(&self, draws: &mut Draws) -> usize {
+    fn one(&self, draws: &mut Rng) -> usize {
         draws.below(self.nodes as u64) as usize
     }
 
@@ -115,7 +115,7 @@ impl Cluster {
         (0..self.nodes).filter(|node| !but.contains(node)).collect()
     }
 
-    fn some(&self, draws: &mut Draws, count: usize) -> Vec<usize> {
+    fn some(&self, draws: &mut Rng, count: usize) -> Vec<usize> {
         let mut all: Vec<usize> = (0..self.nodes).collect();
         draws.shuffle(&mut all);
         all.truncate(count.max(1));
@@ -137,7 +137,7 @@ impl Cluster {
     }
 
     /// Two random nodes, for a fault of the path between them.
-    fn pair(&self, draws: &mut Draws) -> (Vec<usize>, Vec<usize>) {
+    fn pair(&self, draws: &mut Rng) -> (Vec<usize>, Vec<usize>) {
         let one = self.one(draws);
         let other = (one + 1 + draws.below(self.nodes as u64 - 1) as usize) % self.nodes;
         (vec![one], vec![other])
@@ -152,7 +152,7 @@ impl Family {
     }
 
     /// The acts of one fault of this family, from start to end.
-    pub(super) fn fault(self, cluster: &mut Cluster, draws: &mut Draws, at: Duration, span: Duration) -> Steps {
+    pub(super) fn fault(self, cluster: &mut Cluster, draws: &mut Rng, at: Duration, span: Duration) -> Steps {
         match self {
             Self::Crash | Self::Wipe | Self::Leave | Self::Pause | Self::HalfDead | Self::Starved | Self::Blocked => {
                 self.of_a_process(cluster, draws, at, span)
@@ -177,7 +177,7 @@ impl Family {
         }
     }
 
-    fn of_a_process(self, cluster: &mut Cluster, draws: &mut Draws, at: Duration, span: Duration) -> Steps {
+    fn of_a_process(self, cluster: &mut Cluster, draws: &mut Rng, at: Duration, span: Duration) -> Steps {
         let Some(node) = cluster.take(draws, at, span) else { return Steps::new() };
         let seeds = vec![(node + 1) % cluster.nodes];
         let back = (at + span, Act::Start { node, seeds });
@@ -193,7 +193,7 @@ impl Family {
         }
     }
 
-    fn of_groups(self, cluster: &mut Cluster, draws: &mut Draws, at: Duration, span: Duration) -> Steps {
+    fn of_groups(self, cluster: &mut Cluster, draws: &mut Rng, at: Duration, span: Duration) -> Steps {
         let cut = PathFault::Cut;
         let n = cluster.nodes;
         match self {
@@ -227,7 +227,7 @@ impl Family {
         }
     }
 
-    fn of_paths(self, cluster: &mut Cluster, draws: &mut Draws, at: Duration, span: Duration) -> Steps {
+    fn of_paths(self, cluster: &mut Cluster, draws: &mut Rng, at: Duration, span: Duration) -> Steps {
         let lan = LinkModel::lan;
         let fault = match self {
             Self::Loss => PathFault::Like(lan().with_loss(0.02 + draws.fraction() * 0.2)),
@@ -252,7 +252,7 @@ impl Family {
         cluster.both_ways(&from, &to, &fault, at, span)
     }
 
-    fn of_machines(self, cluster: &mut Cluster, draws: &mut Draws, at: Duration, span: Duration) -> Steps {
+    fn of_machines(self, cluster: &mut Cluster, draws: &mut Rng, at: Duration, span: Duration) -> Steps {
         let node = cluster.one(draws);
         match self {
             Self::ClosedLinks => {
@@ -294,7 +294,7 @@ impl Family {
 }
 
 /// The node runs for a tenth of the time, in short slices.
-fn starved(node: usize, draws: &mut Draws, from: Duration, span: Duration) -> Steps {
+fn starved(node: usize, draws: &mut Rng, from: Duration, span: Duration) -> Steps {
     let (mut steps, mut at) = (Steps::new(), from);
     loop {
         let stopped = ms(20 + draws.below(500));
@@ -307,7 +307,7 @@ fn starved(node: usize, draws: &mut Draws, from: Duration, span: Duration) -> St
 }
 
 /// A certificate expires before it is replaced. In between, a link closes and cannot be re-established.
-fn certificate_ends(cluster: &mut Cluster, draws: &mut Draws, at: Duration, span: Duration) -> Steps {
+fn certificate_ends(cluster: &mut Cluster, draws: &mut Rng, at: Duration, span: Duration) -> Steps {
     let Some(node) = cluster.take(draws, at, span) else { return Steps::new() };
     let (_, to) = cluster.pair(draws);
     vec![
@@ -318,7 +318,7 @@ fn certificate_ends(cluster: &mut Cluster, draws: &mut Draws, at: Duration, span
 }
 
 /// Nodes that start during this fault get no address, get it late, or get a wrong one.
-fn names(cluster: &Cluster, draws: &mut Draws, at: Duration, span: Duration) -> Steps {
+fn names(cluster: &Cluster, draws: &mut Rng, at: Duration, span: Duration) -> Steps {
     let fault = match draws.below(4) {
         0 => NameFault::Hang,
         1 => NameFault::Late(draws.below(7_000)),

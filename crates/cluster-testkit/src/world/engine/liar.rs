@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_gossip::Seal as _;
 use cluster_gossip::seal::{CertificateTag, Proof, statement_of, statement_of_vote};
 use cluster_gossip::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Request, Update, Vote};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use cluster_types::{Claim, Incarnation, Life, NodeId, State};
 
 use super::{EngineWorld, SimEvent};
@@ -35,7 +35,7 @@ enum Packet {
 #[derive(Debug)]
 pub(super) struct Liar {
     pub(super) node: usize,
-    draws: Draws,
+    draws: Rng,
     /// The datagrams it received, unchanged.
     datagrams: VecDeque<Vec<u8>>,
     proofs: VecDeque<Proof>,

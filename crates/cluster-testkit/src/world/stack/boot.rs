@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use cluster_manager::{ClusterConfig, JoinSeed};
 use cluster_pool::identity::Validity;
-use cluster_pool::{Credentials, NodeSecret, in_words};
+use cluster_pool::{Credentials, NodeSecret, display_chain};
 use cluster_types::{NodeId, Seed};
 
 use super::traffic::{self, Talker};
@@ -97,7 +97,8 @@ impl StackWorld {
         let routes = load::serve(CountingSink::serve(), &self.ledger, run, machine.config.quic.stream_window);
         let router = traffic::serve(routes, &self.ledger, run, self.config.handling).build();
         let builder = machine.builder().router(router.unwrap_or_else(|e| panic!("one handler per channel: {e}")));
-        let cluster = machine.start(builder).unwrap_or_else(|e| panic!("node {i} did not start: {}", in_words(&e)));
+        let cluster =
+            machine.start(builder).unwrap_or_else(|e| panic!("node {i} did not start: {}", display_chain(&e)));
         seeds.extend(cluster.remembered());
         let workload = process.workload.clone();
         let talker = self.config.traffic.map(|until| Talker {

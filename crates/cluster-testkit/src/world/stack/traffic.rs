@@ -11,7 +11,7 @@ use cluster_manager::{Channel, Cluster, Message, NodeId};
 use cluster_pool::link::LinkStream;
 use cluster_pool::router::RouterBuilder;
 use cluster_pool::{Context, DialError, PoolError, Priority, Received, StreamHandler, message_fn, request_fn};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
@@ -100,7 +100,7 @@ pub(super) struct Talker {
     pub(super) cluster: Cluster,
     pub(super) ledger: Ledger,
     pub(super) run: Run,
-    pub(super) draws: Draws,
+    pub(super) draws: Rng,
     /// Runs the tasks that wait for outcomes.
     pub(super) tasks: Gate,
     /// Nothing new is sent after this time.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use campaign_support::world::{Failure, S};
 use cluster_durable::store::Tables;
 use cluster_durable::{DurableError, Entity as _};
-use cluster_manager::types::Draws;
+use cluster_manager::types::Rng;
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -39,7 +39,7 @@ async fn tell(trial: &Trial, orders: Vec<(String, Order)>) -> Result<(), Durable
     Ok(())
 }
 
-async fn settle_neighbours(trial: &Trial, draws: &mut Draws) -> Result<Neighbourhood, Failure> {
+async fn settle_neighbours(trial: &Trial, draws: &mut Rng) -> Result<Neighbourhood, Failure> {
     let mut neighbours = Neighbourhood::default();
     let long_states = draws.below(2) * 40;
     try_join_all(

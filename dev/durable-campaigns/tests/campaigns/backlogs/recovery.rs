@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use campaign_support::world::{Failure, S};
 use cluster_durable::store::Tables;
-use cluster_manager::types::Draws;
+use cluster_manager::types::Rng;
 use cluster_testkit::{SimStore, StoreFault};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -25,7 +25,7 @@ const MEASURED: u32 = 8;
 
 const SENDERS: u32 = 3;
 
-async fn disturb(trial: &Trial, draws: &mut Draws) {
+async fn disturb(trial: &Trial, draws: &mut Rng) {
     let one_in = 1 + draws.below(3);
     let fault = match draws.below(6) {
         0 => StoreFault::Down,

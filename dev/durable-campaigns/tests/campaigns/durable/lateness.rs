@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use campaign_support::world::{Failure, S};
 use cluster_durable::store::Tables;
-use cluster_manager::types::seed::Draws;
+use cluster_manager::types::seed::Rng;
 use cluster_testkit::{Nemesis, SimStore};
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ fn connections(nemesis: &Nemesis) -> Vec<(usize, Arc<Connection>)> {
 }
 
 /// Delays the answers or the connections of a drawn node, or both, by up to 7 s. Calls time out after 3.15 s or 5 s.
-async fn delay_one(nemesis: &Nemesis, draws: &mut Draws, span: Duration) {
+async fn delay_one(nemesis: &Nemesis, draws: &mut Rng, span: Duration) {
     let mut all = connections(nemesis);
     draws.shuffle(&mut all);
     let Some((node, connection)) = all.pop() else { return nemesis.sleep(span).await };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use campaign_support::world::{Failure, NODES, S, TIMEOUT, World};
 use cluster_durable::store::Tables;
 use cluster_manager::ProblemKind;
-use cluster_manager::types::seed::Draws;
+use cluster_manager::types::seed::Rng;
 use cluster_testkit::{Act, Nemesis, SimNode, SimStore, StoreFault};
 
 use super::process::SHARDS;
@@ -23,7 +23,7 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(101);
 
 struct Platform {
     nemesis: Nemesis,
-    draws: Draws,
+    draws: Rng,
     /// Those that have not been told to end.
     running: BTreeSet<usize>,
     paused: BTreeSet<usize>,

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use cluster_testkit::net::PathFault;
 use cluster_testkit::{Act, LinkModel};
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::model::SECOND;
 use crate::drawing::{pick, up_to};
 
-pub(super) fn draw(draws: &mut Draws, nodes: usize, start: Duration) -> Vec<(Duration, Act)> {
+pub(super) fn draw(draws: &mut Rng, nodes: usize, start: Duration) -> Vec<(Duration, Act)> {
     let all: Vec<usize> = (0..nodes).collect();
     // Each fault has a victim of its own, so that none pauses a process that another has ended.
     let mut victims = all.clone();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_manager::Channel;
 use cluster_testkit::Act;
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use super::faults;
 use crate::drawing::{pick, up_to};
@@ -122,7 +122,7 @@ pub(super) const KEYED_BURST: usize = 300;
 pub(super) const UPLOADS: usize = 8;
 
 impl Crowd {
-    fn draw(draws: &mut Draws) -> Self {
+    fn draw(draws: &mut Rng) -> Self {
         let mut kinds = vec![
             Heavy::Backlog { is_urgent: draws.below(2) == 0 },
             Heavy::Keys { count: pick(draws, &[1, 10, 300]) },
@@ -214,7 +214,7 @@ impl Application {
 }
 
 impl Flow {
-    fn draw(draws: &mut Draws, nodes: usize, ending: Ending, items_per_second: u32) -> Self {
+    fn draw(draws: &mut Rng, nodes: usize, ending: Ending, items_per_second: u32) -> Self {
         let kinds: &[Kind] = match (ending, draws.below(3)) {
             (Ending::LongPoll, _) | (_, 0) => &[Kind::Request],
             (_, 1) => &[Kind::Message],
@@ -256,7 +256,7 @@ impl Flow {
     }
 
     /// Forwarded requests at a rate that sustains a jam, which a flow that shares its seed with others seldom reaches.
-    fn draw_relay(draws: &mut Draws) -> Self {
+    fn draw_relay(draws: &mut Rng) -> Self {
         let targets = [Target::Next, pick(draws, &[Target::Next, Target::Next, Target::Caller])];
         let hop = |target| Hop { kind: Kind::Request, target, is_keyed: false, is_spawned: draws.below(2) == 0 };
         Self {
@@ -269,7 +269,7 @@ impl Flow {
         }
     }
 
-    fn draw_hanging(draws: &mut Draws) -> Self {
+    fn draw_hanging(draws: &mut Rng) -> Self {
         let kind = pick(draws, &[Kind::Request, Kind::Message]);
         let hop = Hop { kind, target: Target::Next, is_keyed: draws.below(3) == 0, is_spawned: false };
         Self {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_pool::{Policy, Retry, RetryBudget};
 use cluster_testkit::{Act, LinkModel};
 use cluster_types::Seed;
-use cluster_types::seed::Draws;
+use cluster_types::seed::Rng;
 
 use crate::drawing::{pick, up_to};
 
@@ -142,7 +142,7 @@ impl Plan {
 }
 
 impl Client {
-    fn draw(draws: &mut Draws, pause: Duration, servers: usize) -> Self {
+    fn draw(draws: &mut Rng, pause: Duration, servers: usize) -> Self {
         let retry = pick(draws, &[None, Some(Retry::WhenUnsent), Some(Retry::Always)]);
         // Four attempts for each timeout would keep the servers overloaded, however they were distributed.
         let needs_budget = retry == Some(Retry::Always) && pause < SECOND;
@@ -160,7 +160,7 @@ impl Client {
 }
 
 /// One server, or all of them, fail some requests and serve the others.
-fn partial_faults(draws: &mut Draws, servers: usize) -> Vec<Fault> {
+fn partial_faults(draws: &mut Rng, servers: usize) -> Vec<Fault> {
     let victim = draws.below(servers as u64) as usize;
     let start = START + SECOND + up_to(draws, 4 * SECOND);
     vec![Fault {
@@ -171,7 +171,7 @@ fn partial_faults(draws: &mut Draws, servers: usize) -> Vec<Fault> {
 }
 
 /// A rolling restart in which addresses change, and may be reused. One server stays, so that the others can join.
-fn moves(draws: &mut Draws, servers: usize) -> Vec<Fault> {
+fn moves(draws: &mut Rng, servers: usize) -> Vec<Fault> {
     let mut victims = Vec::from_iter(0..servers);
     draws.shuffle(&mut victims);
     let (mut earliest, mut given_up) = (START + SECOND, Vec::new());
@@ -189,7 +189,7 @@ fn moves(draws: &mut Draws, servers: usize) -> Vec<Fault> {
 }
 
 /// A rolling restart, a fault of all servers, or faults of one or two that may overlap.
-fn faults(draws: &mut Draws, servers: usize) -> Vec<Fault> {
+fn faults(draws: &mut Rng, servers: usize) -> Vec<Fault> {
     use Kind::{CutOff, Fails, Frozen, Killed, NetworkDown, RefusesDials, Rejects, Slow, Stopped, Stuck};
     let mut victims = Vec::from_iter((0..servers).map(|server| server..server + 1));
     draws.shuffle(&mut victims);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use campaign_support::world::S;
-use cluster_manager::types::seed::Draws;
+use cluster_manager::types::seed::Rng;
 use cluster_shards::Shards;
 use cluster_testkit::{Act, Nemesis, StoreFault};
 use futures_util::future::try_join_all;
@@ -25,7 +25,7 @@ pub(super) async fn run(nemesis: Nemesis) -> Result<(), String> {
 }
 
 /// From 4 ms to 1 s.
-fn moment(draws: &mut Draws) -> Duration {
+fn moment(draws: &mut Rng) -> Duration {
     Duration::from_millis(4 << draws.below(9))
 }
 
@@ -50,7 +50,7 @@ async fn member(nemesis: &Nemesis, ledger: &Ledger, node: usize) -> Result<(), S
     nemesis.act(cure).await
 }
 
-async fn change_weight(nemesis: &Nemesis, node: usize, draws: &mut Draws) -> Result<(), String> {
+async fn change_weight(nemesis: &Nemesis, node: usize, draws: &mut Rng) -> Result<(), String> {
     let process = nemesis.nodes().into_iter().find(|process| process.index() == node);
     let shards = process.and_then(|process| process.exposed::<Shards<Order>>()).ok_or("it does not serve")?;
     for weight in [draws.below(4), draws.below(4), draws.below(4), 1] {

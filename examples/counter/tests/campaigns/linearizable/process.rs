@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use campaign_support::history::History;
 use campaign_support::world::{CALLS_PER_SECOND, Failure, S, TIMEOUT, World, start, with};
-use cluster_manager::types::seed::Draws;
+use cluster_manager::types::seed::Rng;
 use cluster_shards::Shards;
 use cluster_testkit::SimNode;
 use counter::store::{Counts, Database, Store};
@@ -49,7 +49,7 @@ impl Server {
 /// Partitions do not cut it, so a former owner can always try to write.
 struct Connection {
     node: SimNode,
-    draws: Mutex<Draws>,
+    draws: Mutex<Rng>,
 }
 
 impl Connection {

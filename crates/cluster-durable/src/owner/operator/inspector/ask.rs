@@ -8,7 +8,7 @@
 //! client's certificate, or else the local socket or address that was used.
 
 use cluster_manager::layers::LayerError;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use serde_json::{Value, json};
 
 use super::parameters::Parameters;
@@ -56,7 +56,7 @@ pub(super) async fn send(
 }
 
 fn refusal(error: DurableError) -> LayerError {
-    let reason = in_words(&error);
+    let reason = display_chain(&error);
     match error {
         DurableError::Rejected(_) | DurableError::Failed(_) | DurableError::IdReused => LayerError::Conflict(reason),
         _ => LayerError::Unavailable(format!("{reason}; repeat it with the same id")),

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_manager::Fate;
 use cluster_manager::layers::LayerError;
-use cluster_manager::pool::in_words;
+use cluster_manager::pool::display_chain;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -167,7 +167,7 @@ async fn ask_owner(
         Ok(Ok(outcome)) => format::decode("the outcome", &outcome).map_err(unknown),
         Ok(Err(Refusal::Unknown(reason))) => Err(unknown(reason)),
         Ok(Err(refusal)) => Err(unchanged(refusal.into_reason())),
-        Err(error) if error.fate() == Fate::NotSent => Err(unchanged(in_words(&error))),
-        Err(error) => Err(unknown(in_words(&error))),
+        Err(error) if error.fate() == Fate::NotSent => Err(unchanged(display_chain(&error))),
+        Err(error) => Err(unknown(display_chain(&error))),
     }
 }
