@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    cluster_gossip::fuzzing::core(bytes);
+    cluster_gossip::internal::fuzzing::core(bytes);
 });

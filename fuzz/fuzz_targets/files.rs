@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    cluster_pool::fuzzing::files(bytes);
+    cluster_pool::identity::internal::fuzzing::files(bytes);
 });

@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    cluster_pool::fuzzing::frames(bytes);
+    cluster_pool::internal::fuzzing::frames(bytes);
 });

@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    cluster_pool::fuzzing::hello(bytes);
+    cluster_pool::internal::fuzzing::hello(bytes);
 });

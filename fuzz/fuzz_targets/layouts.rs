@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let _is_accepted = cluster_replicas::check_parsers(bytes);
+    let _is_accepted = cluster_replicas::internal::check_parsers(bytes);
 });

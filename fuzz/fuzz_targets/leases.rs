@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let _is_accepted = cluster_manager::engine::check_lease_datagram(bytes);
+    let _is_accepted = cluster_manager::internal::engine::check_lease_datagram(bytes);
 });

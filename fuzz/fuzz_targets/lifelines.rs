@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let _is_accepted = cluster_lifeline::check_set_up(bytes);
+    let _is_accepted = cluster_lifeline::internal::check_set_up(bytes);
 });

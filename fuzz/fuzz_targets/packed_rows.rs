@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let _is_accepted = cluster_durable::store::fuzzing::packed_rows(bytes);
+    let _is_accepted = cluster_durable::internal::fuzzing::packed_rows(bytes);
 });

@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let _is_accepted = cluster_transport::quic::check_record(bytes);
+    let _is_accepted = cluster_transport::internal::check_record(bytes);
 });

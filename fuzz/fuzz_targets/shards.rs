@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let _is_accepted = cluster_shards::check_wire(bytes);
+    let _is_accepted = cluster_shards::internal::check_wire(bytes);
 });

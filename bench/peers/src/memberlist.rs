@@ -18,8 +18,7 @@ mod suspicion;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
+use cluster_types::{Rng, Seed};
 
 use crate::world::{Machine, Output, Outputs};
 use awareness::Awareness;

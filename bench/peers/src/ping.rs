@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use cluster_testkit::Trace;
 use cluster_testkit::net::{Latency, LinkModel, SimNet};
+use cluster_testkit::play::Trace;
 use cluster_types::Seed;
 
 const HOSTS: usize = 10;

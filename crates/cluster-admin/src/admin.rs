@@ -15,7 +15,7 @@ mod locks;
 mod members;
 mod metrics;
 mod openapi;
-pub mod process;
+pub(crate) mod process;
 mod readers;
 mod routes;
 mod shards;
@@ -179,6 +179,7 @@ impl Server {
         Ok(Self { place, stop, server })
     }
 
+    /// Where it listens, as an operator would write it.
     pub fn place(&self) -> &str {
         &self.place
     }

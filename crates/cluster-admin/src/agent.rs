@@ -14,6 +14,7 @@ use crate::signals::{HangUp, Stop};
 /// output, it stays below the promised 8 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(7);
 
+/// Runs an agent until it is told to stop.
 pub async fn run(args: Box<AgentArgs>) -> Result<ExitCode, Failure> {
     admin::note_start();
     let settings = Settings::load(*args)?;

@@ -3,7 +3,9 @@
 //! A node leaves the data out of its own answers, and out of its replies to a member unless that member says that it asks
 //! for an operator. A member of 0.9.0 never says so, and always replies with the data, so the node that asks filters again.
 
-use cluster_manager::{Context, Health, Problem};
+use cluster_manager::Context;
+use cluster_manager::health::{Health, Problem};
+use cluster_manager::internal::is_private;
 use serde_json::{Map, Value};
 
 /// A member's call with this header is made for an operator.
@@ -43,7 +45,7 @@ impl Audience {
     /// This node's problems.
     pub(crate) fn problems(self, health: &Health) -> Vec<Problem> {
         let mut problems = health.diagnose();
-        for problem in problems.iter_mut().filter(|problem| problem.is_private && self == Self::Reader) {
+        for problem in problems.iter_mut().filter(|problem| is_private(problem) && self == Self::Reader) {
             problem.text = withheld(problem.kind.as_str());
         }
         problems

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cluster_manager::cluster::traits::Messenger;
-use cluster_manager::pool::router::ADMIN_HEADER;
+use cluster_manager::pool::internal::ADMIN_HEADER;
 use cluster_manager::{Headers, MessageError, NodeId, Reply, Request, TypedRequest, pool};
 
 use crate::audience::{Audience, OPERATOR_HEADER};
@@ -54,7 +54,7 @@ pub(crate) async fn ask_for<R: TypedRequest + Sync>(
 
 /// An error with its causes. A missing handler is not one that the application could add to its router.
 pub(crate) fn in_words(node: &NodeId, error: &MessageError) -> String {
-    if error.is_unsupported() { unserved(node) } else { pool::display_chain(error) }
+    if error.is_unsupported() { unserved(node) } else { pool::identity::internal::display_chain(error) }
 }
 
 pub(crate) fn unserved(node: &NodeId) -> String {

@@ -12,16 +12,18 @@ use std::path::PathBuf;
 use clap::builder::BoolishValueParser;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, FromArgMatches, ValueEnum};
-use cluster_manager::pool::input::{cut, without_tokens};
-use cluster_manager::{NodeId, Profile, Readiness};
+use cluster_manager::config::Readiness;
+use cluster_manager::pool::identity::internal::input::{cut, without_tokens};
+use cluster_manager::{NodeId, Profile};
 
 use crate::discover::{Discover, SeedArg};
 use crate::keys::KeyArgs;
 use crate::list::{List, Pairs};
 use crate::plain::plain;
-pub use address::{Address, with_port};
+pub(crate) use address::Address;
+pub use address::with_port;
 pub use admin::{AdminAt, Role, loopback};
-pub use advertise::{AddressFilter, Advertise};
+pub(crate) use advertise::{AddressFilter, Advertise};
 
 /// Flags override the environment, which overrides the file.
 #[derive(Debug, Clone, Default, Args)]
@@ -103,7 +105,9 @@ pub struct AgentArgs {
     #[arg(long, env = "CLUSTER_EVENTS", value_name = "FORMAT")]
     pub events: Option<EventFormat>,
     #[command(flatten)]
+    #[expect(missing_docs, reason = "clap would read the comment")]
     pub keys: KeyArgs,
+    /// The program that these settings are for.
     #[arg(skip)]
     pub program: Program,
 }

@@ -7,8 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_manager::discovery::Lookups;
-use cluster_manager::{ClusterBuilder, Discovery, DiscoveryError, FileDiscovery, JoinSeed, SeedError, SystemResolver};
+use cluster_manager::discovery::{Discovery, DiscoveryError, FileDiscovery};
+use cluster_manager::internal::Lookups;
+use cluster_manager::membership::SeedError;
+use cluster_manager::pool::resolver::SystemResolver;
+use cluster_manager::{ClusterBuilder, JoinSeed};
 use serde::Deserialize;
 
 /// A seed, with or without its port.
@@ -100,7 +103,7 @@ impl Discover {
         match self {
             Self::Addresses(name, port) => builder.discover(SystemDns::new(name, *port)),
             #[cfg(feature = "srv")]
-            Self::Services(name) => builder.discover(cluster_manager::DnsDiscovery::services(name)),
+            Self::Services(name) => builder.discover(cluster_manager::discovery::DnsDiscovery::services(name)),
             Self::File(path) => builder.discover(FileDiscovery::new(path)),
         }
     }

@@ -3,16 +3,18 @@
 
 mod findings;
 mod metadata;
-pub mod pairs;
+pub(crate) mod pairs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use cluster_manager::cluster::traits::Messenger;
-use cluster_manager::pool::{LinkClass, PeerError};
-use cluster_manager::{
-    Channel, Cluster, Context, HandlerError, MessageError, NodeId, ProblemKind, Reply, State, TypedRequest,
-};
+use cluster_manager::health::ProblemKind;
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::pool::internal::LinkInternals;
+use cluster_manager::pool::peer::PeerError;
+use cluster_manager::pool::transport::LinkClass;
+use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, NodeId, Reply, State, TypedRequest};
 use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -117,6 +119,7 @@ pub(crate) enum Silence {
 
 /// The result of the whole examination.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[expect(missing_docs, reason = "a field's comment would become part of the published schema")]
 pub struct Examination {
     pub asked: usize,
     pub answered: usize,
@@ -145,7 +148,7 @@ pub(crate) async fn checkup(context: Context, _: Examine) -> Result<Checkup, Han
     let cluster = Cluster::of(&context).ok_or_else(|| HandlerError::rejected("this agent is shutting down"))?;
     let (health, config) = (cluster.health().await, cluster.config());
     // Control links do not search for long packets.
-    let links = cluster.links(LinkClass::Data);
+    let links = cluster.links().of_class(LinkClass::Data);
     let settled = links.iter().filter(|link| link.age() >= MTU_FOUND_AFTER);
     let paths: BTreeMap<&NodeId, u16> =
         settled.filter_map(|link| Some((link.node(), link.path()?.mtu.min(ETHERNET)))).collect();
@@ -275,7 +278,7 @@ fn unix_ms() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use cluster_manager::pool::CloseCode;
+    use cluster_manager::pool::transport::CloseCode;
 
     use super::*;
     use crate::calls::tests::{answering, garbage, node, refused, reply, timed_out};

@@ -17,7 +17,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use cluster_manager::{Delivery, Event, MemberTable, NodeId, ShutdownReport, Subscription};
+use cluster_manager::shutdown::ShutdownReport;
+use cluster_manager::{Delivery, Event, MemberTable, NodeId, Subscription};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 

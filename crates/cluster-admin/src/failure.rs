@@ -10,6 +10,7 @@ use crate::plain;
 #[derive(Debug)]
 pub struct Failure {
     message: String,
+    /// The exit code.
     pub code: u8,
     /// Whether the node could not start because another process has its port.
     pub(crate) is_port_taken: bool,

@@ -10,8 +10,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::types::sync::Mutex;
-use cluster_manager::{Cluster, ProblemKind, Router};
+use cluster_manager::health::ProblemKind;
+use cluster_manager::pool::internal::RouterInternals;
+use cluster_manager::types::internal::sync::Mutex;
+use cluster_manager::{Cluster, Router};
 use tokio::runtime::Handle;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;

@@ -4,10 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cluster_manager::pool::identity::{CredentialFiles, CredentialsSource, Identity, Naming};
-use cluster_manager::pool::input::may_hold_key;
-use cluster_manager::pool::{Revocations, Role};
-use cluster_manager::{ClusterName, NodeId, Pki, PkiError, TokenSource};
+use cluster_manager::pool::Role;
+use cluster_manager::pool::identity::internal::input::may_hold_key;
+use cluster_manager::pool::identity::{CredentialFiles, CredentialsSource, Identity, Naming, PkiError, Revocations};
+use cluster_manager::types::ClusterName;
+use cluster_manager::{NodeId, Pki, TokenSource};
 
 use crate::failure::Failure;
 use crate::list::{self, List};
@@ -22,6 +23,7 @@ pub struct KeyArgs {
     /// while the agent runs. The first signs, and all are accepted
     #[arg(long, env = "CLUSTER_TOKEN_FILE", value_name = "FILE", help_heading = "Identity")]
     pub token_file: Option<PathBuf>,
+    /// The token in the environment.
     #[arg(skip = token::Variable::read())]
     pub token: token::Variable,
     /// The directory with the keys, created by `cluster pki init`
@@ -153,6 +155,7 @@ impl KeyArgs {
         }
     }
 
+    /// How certificates name the members.
     pub fn naming(&self) -> Result<Naming, Failure> {
         let cluster: Option<ClusterName> = match &self.cluster {
             Some(cluster) => Some(cluster.parse().map_err(|e| Failure::usage(format!("{}: {e}", origin("cluster"))))?),
@@ -225,7 +228,7 @@ impl Keys {
 }
 
 /// Refuses a key in place of a path, which errors and the log would repeat. A long random path is no key.
-pub fn refuse_key(flag: &str, path: &Path) -> Result<(), Failure> {
+pub(crate) fn refuse_key(flag: &str, path: &Path) -> Result<(), Failure> {
     // The label of a key file, and its three forms when the whole file is in base64.
     const LABELS: [&str; 4] = ["PRIVATE KEY-----", "UFJJVkFURSBLRV", "BSSVZBVEUgS0VZ", "QUklWQVRFIEtFW"];
     let text: String = path.to_string_lossy().replace(['\r', '\n'], "");
@@ -239,7 +242,7 @@ pub fn refuse_key(flag: &str, path: &Path) -> Result<(), Failure> {
 }
 
 /// The message for a certificate that belongs to another name.
-pub fn other_name(name: &NodeId, holder: &Identity) -> String {
+pub(crate) fn other_name(name: &NodeId, holder: &Identity) -> String {
     format!("the certificate is for {holder}, not for {name}: leave the name out, or give the certificate of {name}")
 }
 

@@ -9,61 +9,41 @@
 //! - [`Probes`] mounts the probes and metrics in your own server.
 //! - [`init_logging`] logs as the agent does.
 
+mod admin;
+mod agent;
+mod audience;
+mod calls;
 mod cause;
+mod cli;
+mod discover;
+mod doctor;
 mod echo;
 mod error;
 mod events;
+mod failure;
 mod interface;
+#[doc(hidden)]
+pub mod internal;
+mod keys;
+mod list;
+mod logging;
 mod node;
 #[cfg_attr(not(unix), path = "notify/elsewhere.rs")]
 mod notify;
 mod origin;
 mod own_address;
+mod plain;
+mod reload;
+mod settings;
+mod signals;
+mod spans;
 mod texts;
+mod token;
 
-// What the `cluster` binary shares with this crate. It is no part of the API.
-#[doc(hidden)]
-pub mod admin;
-#[doc(hidden)]
-pub mod agent;
-#[doc(hidden)]
-pub mod audience;
-#[doc(hidden)]
-pub mod calls;
-#[doc(hidden)]
-pub mod cli;
-#[doc(hidden)]
-pub mod discover;
-#[doc(hidden)]
-pub mod doctor;
-#[doc(hidden)]
-pub mod failure;
-#[doc(hidden)]
-pub mod keys;
-#[doc(hidden)]
-pub mod list;
-#[doc(hidden)]
-pub mod logging;
-#[doc(hidden)]
-pub mod plain;
-#[doc(hidden)]
-pub mod reload;
-#[doc(hidden)]
-pub mod settings;
-#[doc(hidden)]
-pub mod signals;
-#[doc(hidden)]
-pub mod spans;
-#[doc(hidden)]
-pub mod token;
-
-#[doc(inline)]
 pub use cli::Role;
 pub use error::Error;
 pub use interface::{Admin, AdminBuilder, Probes};
 pub use node::Node;
-#[doc(hidden)]
-pub use node::{DefaultName, Replica};
 
 /// Installs the agent's `tracing` subscriber, which writes to standard error and never blocks. `CLUSTER_LOG` and
 /// `CLUSTER_LOG_FORMAT` configure it, `cluster log` changes its levels, and `cluster debug` saves its latest lines.

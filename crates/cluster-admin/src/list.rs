@@ -24,14 +24,14 @@ pub fn all<T>(lists: impl IntoIterator<Item = List<T>>) -> Vec<T> {
 }
 
 /// A value without the blanks, line end and quotes around it, which `docker --env-file` and `source` pass on.
-pub fn bare(text: &str) -> &str {
+pub(crate) fn bare(text: &str) -> &str {
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
     let within = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote));
     within('"').or_else(|| within('\'')).map_or(text, str::trim)
 }
 
 /// The value of a variable as it was meant. One that is set but empty, as Helm and Compose leave them, is not set.
-pub fn variable(name: &OsStr) -> Option<OsString> {
+pub(crate) fn variable(name: &OsStr) -> Option<OsString> {
     // A byte order mark, or a space before the `=`, becomes part of the name. Searched for once: every flag of every
     // command asks, and each search copies the whole environment.
     static MISNAMED: LazyLock<Vec<(OsString, OsString)>> =
@@ -163,13 +163,14 @@ fn after_quotes(text: &str) -> Option<&str> {
     (after.is_empty() || after.starts_with([',', '\n'])).then_some(after)
 }
 
+/// Parses `KEY=VALUE`.
 pub fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("it must be KEY=VALUE")?;
     if key.is_empty() { Err("the key is empty".into()) } else { Ok((key.to_owned(), value.to_owned())) }
 }
 
 /// A zone, key or value in a variable: other nodes compare it letter by letter, so a stray quote makes it another one.
-pub fn word(text: &str) -> Result<String, String> {
+pub(crate) fn word(text: &str) -> Result<String, String> {
     let word = bare(text);
     match word.starts_with(['"', '\'', '“', '„', '‘']) || word.ends_with(['"', '”']) {
         true => {

@@ -10,8 +10,9 @@ mod stop;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::types::sync::Mutex;
-use cluster_manager::{Cluster, ClusterBuilder, NodeId, ProblemSlot};
+use cluster_manager::health::ProblemSlot;
+use cluster_manager::types::internal::sync::Mutex;
+use cluster_manager::{Cluster, ClusterBuilder, NodeId};
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
 

@@ -5,7 +5,8 @@
 use std::net::IpAddr;
 
 use cluster_manager::JoinSeed;
-use cluster_manager::address::{self, AddressError, MachineAddress};
+use cluster_manager::host::AddressError;
+use cluster_manager::internal::address::{self, MachineAddress};
 
 use crate::cli::AddressFilter;
 use crate::failure::Failure;

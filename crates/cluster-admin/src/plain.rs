@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use cluster_manager::pool::input::without_tokens;
+use cluster_manager::pool::identity::internal::input::without_tokens;
 
 /// Escapes every control character.
 pub fn plain(text: &str) -> String {

@@ -2,7 +2,7 @@
 //! reload`. Existing links stay open unless the peer has been revoked.
 
 use cluster_manager::Cluster;
-use cluster_manager::pool::identity::RenewalError;
+use cluster_manager::pool::pool::RenewalError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -51,9 +51,9 @@ pub(crate) fn summary(title: &str, entries: &[String]) -> Option<String> {
 /// Reloads, and logs the result.
 pub(crate) async fn now(cluster: &Cluster) -> Result<Reloaded, RenewalError> {
     notify::reloading();
-    let before = cluster.revocations();
+    let before = cluster.this_node().revocations();
     let reloaded = cluster.renew_now().await.map(|new| {
-        let now = cluster.revocations();
+        let now = cluster.this_node().revocations();
         Reloaded {
             new,
             revoked: now.in_words(),

@@ -6,10 +6,11 @@ mod file;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use cluster_manager::config::file::{
-    LinkSettings, MembershipSettings, PeerSettings, PoolSettings, Tuning, settings_in_meta,
-};
-use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Readiness, Roster, address};
+use cluster_manager::config::Readiness;
+use cluster_manager::config::file::{LinkSettings, MembershipSettings, PeerSettings, PoolSettings, Tuning};
+use cluster_manager::internal::address;
+use cluster_manager::internal::file::settings_in_meta;
+use cluster_manager::{ClusterConfig, JoinSeed, NodeId, Profile, Roster};
 use serde::Deserialize;
 
 use crate::cli::{Address, AddressFilter, AdminAt, Advertise, AgentArgs, EventFormat, Program, Role};
@@ -164,7 +165,9 @@ impl Settings {
         };
         let tuning = Tuning { membership: file.membership, links: file.links, pool: file.pool, peers: file.peers };
         let parsed = |what: &str, text: Option<String>| match text {
-            Some(text) => text.parse().map(Some).map_err(|e: cluster_manager::IdError| Failure::in_file(what, &e)),
+            Some(text) => {
+                text.parse().map(Some).map_err(|e: cluster_manager::types::IdError| Failure::in_file(what, &e))
+            }
             None => Ok(None),
         };
         let file_name: Option<NodeId> = parsed("name", file.name)?;
@@ -263,7 +266,7 @@ fn refuse_database(state: &Path) -> Result<(), Failure> {
 }
 
 /// Metadata is merged from several places, and its size is that of all.
-fn invalid_metadata(error: &cluster_manager::MetadataError, is_in_file: bool) -> Failure {
+fn invalid_metadata(error: &cluster_manager::types::MetadataError, is_in_file: bool) -> Failure {
     let origins = [given_as("meta"), given_as("zone"), is_in_file.then(config_file)];
     Failure::usage(format!("the metadata ({}): {error}", Vec::from_iter(origins.into_iter().flatten()).join(", ")))
 }

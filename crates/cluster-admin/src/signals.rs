@@ -13,15 +13,17 @@ fn failed(error: io::Error) -> Failure {
     Failure::new(format!("cannot install signal handlers: {error}"))
 }
 
-/// Requests to stop: SIGINT and SIGTERM; on Windows, Ctrl-C and Ctrl-Break.
+/// Requests to stop: SIGINT and SIGTERM.
 #[cfg(unix)]
 #[derive(Debug)]
 pub struct Stop(Signal, Signal);
+/// Requests to stop: Ctrl-C and Ctrl-Break.
 #[cfg(windows)]
 #[derive(Debug)]
 pub struct Stop(CtrlC, CtrlBreak);
 
 impl Stop {
+    /// Catches these signals from now on.
     pub fn listen() -> Result<Self, Failure> {
         #[cfg(unix)]
         let (interrupt, terminate) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
@@ -30,6 +32,7 @@ impl Stop {
         Ok(Self(interrupt.map_err(failed)?, terminate.map_err(failed)?))
     }
 
+    /// Waits for the next request.
     pub async fn asked(&mut self) {
         tokio::select! {
             biased;
@@ -44,6 +47,7 @@ impl Stop {
 pub struct HangUp(#[cfg(unix)] Signal);
 
 impl HangUp {
+    /// Catches the signal from now on.
     pub fn listen() -> Result<Self, Failure> {
         Ok(Self(
             #[cfg(unix)]
@@ -51,6 +55,7 @@ impl HangUp {
         ))
     }
 
+    /// Waits for the next signal.
     pub async fn next(&mut self) {
         #[cfg(unix)]
         if self.0.recv().await.is_some() {

@@ -8,7 +8,7 @@ pub fn millis(span: Duration) -> u64 {
 }
 
 /// Whole microseconds.
-pub fn micros(span: Duration) -> u64 {
+pub(crate) fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 

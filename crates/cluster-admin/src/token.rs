@@ -5,8 +5,9 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
-use cluster_manager::pool::input::TOKEN_PREFIX;
-use cluster_manager::{TokenSource, Tokens};
+use cluster_manager::TokenSource;
+use cluster_manager::pool::identity::Tokens;
+use cluster_manager::pool::identity::internal::input::TOKEN_PREFIX;
 
 use crate::failure::Failure;
 use crate::list::variable;
@@ -20,6 +21,7 @@ pub const CAUTION: &str = "whoever has it can take any name";
 pub struct Variable(Option<OsString>);
 
 impl Variable {
+    /// Reads it from the environment.
     pub fn read() -> Self {
         Self(variable(TokenSource::VARIABLE.as_ref()))
     }

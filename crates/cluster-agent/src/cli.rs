@@ -16,8 +16,8 @@ use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
-pub(crate) use cluster_admin::cli::{AdminAt, AgentArgs, with_port};
-use cluster_admin::plain::shown;
+pub(crate) use cluster_admin::internal::cli::{AdminAt, AgentArgs, with_port};
+use cluster_admin::internal::plain::shown;
 use cluster_manager::NodeId;
 
 pub(crate) use admin::AdminArgs;
@@ -59,7 +59,7 @@ impl Cli {
 
     /// Parses the command line and the variables.
     pub(crate) fn from_command_line() -> Self {
-        cluster_admin::cli::parse(Self::whole(), std::env::args_os().collect()).unwrap_or_else(|error| {
+        cluster_admin::internal::cli::parse(Self::whole(), std::env::args_os().collect()).unwrap_or_else(|error| {
             let (said, shown) = (error.to_string(), shown(&error.to_string()));
             match error.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => error.exit(),

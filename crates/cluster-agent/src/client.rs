@@ -20,11 +20,11 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use cluster_admin::doctor::{Examination, Level};
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::{plain, plain_lines};
-use cluster_admin::spans::millis;
-use cluster_admin::token::CAUTION;
+use cluster_admin::internal::doctor::{Examination, Level};
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::{plain, plain_lines};
+use cluster_admin::internal::spans::millis;
+use cluster_admin::internal::token::CAUTION;
 use http_body_util::BodyExt;
 use humantime::format_duration;
 use serde::Deserialize;

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use clap_complete::Shell;
-use cluster_admin::failure::Failure;
+use cluster_admin::internal::failure::Failure;
 
 use crate::cli::Cli;
 

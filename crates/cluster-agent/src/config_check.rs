@@ -3,9 +3,9 @@
 use std::io::Write;
 use std::path::Path;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::plain;
-use cluster_admin::settings;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::plain;
+use cluster_admin::internal::settings;
 
 pub(crate) fn run(path: &Path) -> Result<(), Failure> {
     let summary = settings::check(path)?;

@@ -7,8 +7,8 @@ mod script;
 use std::io::Write;
 use std::time::Duration;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::signals::{HangUp, Stop};
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::signals::{HangUp, Stop};
 use cluster_manager::Pki;
 use serde::Serialize;
 

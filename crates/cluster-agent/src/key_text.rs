@@ -5,7 +5,7 @@
 
 use std::str::Chars;
 
-use cluster_admin::plain::plain;
+use cluster_admin::internal::plain::plain;
 
 pub(crate) fn show(key: &str) -> String {
     if plain(key) == key { key.to_owned() } else { format!("{key:?}") }

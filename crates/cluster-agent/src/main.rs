@@ -16,8 +16,8 @@ mod token_command;
 
 use std::process::{ExitCode, Termination};
 
-use cluster_admin::failure::Failure;
-use cluster_admin::{agent, logging};
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::{agent, logging};
 
 use cli::{AdminArgs, Cli, Command, ConfigCommand};
 // Only the tests behind `process-tests` use these, so plain `cargo test` would warn that they are unused.

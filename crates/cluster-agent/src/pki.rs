@@ -3,13 +3,14 @@
 use std::io::Write;
 use std::path::Path;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::keys::KeyArgs;
-use cluster_admin::list::List;
-use cluster_admin::plain::{plain, plain_lines};
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::keys::KeyArgs;
+use cluster_admin::internal::list::List;
+use cluster_admin::internal::plain::{plain, plain_lines};
+use cluster_manager::Pki;
 use cluster_manager::pool::Role;
-use cluster_manager::pool::identity::CertificateReport;
-use cluster_manager::{Pki, PkiError};
+use cluster_manager::pool::identity::internal::report_authorities;
+use cluster_manager::pool::identity::{CertificateReport, PkiError};
 
 use crate::cli::PkiCommand;
 
@@ -97,7 +98,7 @@ pub(crate) fn expiry_of(certificate: &Path, now: u64) -> String {
 }
 
 fn warn_of_authorities(pki: &Pki, now: u64) {
-    let reports = pki.report_authorities(now).into_iter().flatten();
+    let reports = report_authorities(pki, now).into_iter().flatten();
     reports.filter_map(|report| report.warning).for_each(|warning| warn(&warning));
 }
 

@@ -2,9 +2,9 @@
 
 use std::io::Write;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::plain;
-use cluster_admin::token::{CAUTION, Variable, source};
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::plain;
+use cluster_admin::internal::token::{CAUTION, Variable, source};
 use cluster_manager::pool::identity::Validity;
 use cluster_manager::{Pki, Token, TokenSource};
 

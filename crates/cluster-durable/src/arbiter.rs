@@ -44,7 +44,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cluster_manager::Cluster;
-use cluster_manager::shards::Arbiter;
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::internal::shards::Arbiter;
 
 use crate::owner::database::identity::StoreIdentity;
 use crate::readiness::StoreReadiness;

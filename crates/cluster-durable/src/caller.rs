@@ -21,10 +21,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::Cluster;
-use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::pool::context::deadline_after;
-use cluster_manager::pool::display_chain;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::failure::internal::Doubling;
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::pool::internal::deadline_after;
+use cluster_manager::types::internal::sync::Mutex;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 

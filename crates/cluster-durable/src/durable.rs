@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::internal::ClusterInternals;
 use cluster_manager::{Cluster, MessageError, NodeId, WeakCluster};
 use cluster_shards::ShardError;
 

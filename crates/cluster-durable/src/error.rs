@@ -6,7 +6,7 @@
 use std::{fmt, io};
 
 use cluster_manager::Fate;
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_shards::ShardError;
 
 /// An error of [`Durable`](crate::Durable). [`fate`](Self::fate) says whether a request may have been applied.

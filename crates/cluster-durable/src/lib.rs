@@ -16,6 +16,8 @@ mod durable;
 mod encoding;
 mod entity;
 mod error;
+#[doc(hidden)]
+pub mod internal;
 mod node;
 mod owner;
 mod readiness;
@@ -24,11 +26,9 @@ pub mod store;
 mod sync;
 pub mod testing;
 #[cfg(feature = "tool")]
-#[doc(hidden)]
-pub mod tool;
+mod tool;
 mod wire;
 
-pub use cluster_manager::{Channel, HandlerError};
 pub use durable::{Durable, Snapshot};
 pub use encoding::unknown_fields::carrier::UnknownFields;
 pub use entity::{Entity, Turn};
@@ -37,3 +37,5 @@ pub use error::DurableError;
 pub use node::start::{start, start_with};
 pub use readiness::StoreReadiness;
 pub use settings::Settings;
+
+pub use cluster_manager::{Channel, HandlerError};

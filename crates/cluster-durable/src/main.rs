@@ -1,5 +1,5 @@
 //! The program `cluster-durable`.
 
 fn main() -> std::process::ExitCode {
-    cluster_durable::tool::main()
+    cluster_durable::internal::tool::main()
 }

@@ -34,9 +34,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::layers::Layers;
-use cluster_manager::shards::Arbiter;
+use cluster_manager::internal::layers::Layers;
+use cluster_manager::internal::shards::Arbiter;
 use cluster_manager::{Cluster, HandlerError};
+use cluster_shards::internal::ShardsInternals;
 use cluster_shards::{Service, Shard, ShardError};
 use futures_util::future::BoxFuture;
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -8,8 +8,9 @@
 
 use std::sync::Arc;
 
-use cluster_manager::types::sync::Mutex;
-use cluster_manager::{Cluster, ProblemKind, ProblemSlot, Severity};
+use cluster_manager::Cluster;
+use cluster_manager::health::{ProblemKind, ProblemSlot, Severity};
+use cluster_manager::types::internal::sync::Mutex;
 
 use crate::store::Arbiter;
 

@@ -23,13 +23,13 @@ mod options;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) mod pointers;
 #[cfg(feature = "postgres")]
-mod postgres;
+pub(crate) mod postgres;
 mod scans;
 mod selection;
 #[cfg(feature = "tool")]
 pub(crate) mod session;
 #[cfg(feature = "sim")]
-mod simulated;
+pub(crate) mod simulated;
 #[cfg_attr(not(feature = "tool"), allow(dead_code, reason = "which parts are used depends on the stores"))]
 pub(crate) mod sql;
 #[cfg(feature = "sqlite")]
@@ -47,9 +47,6 @@ pub use conformance::check_conformance;
 pub use error::{StoreError, StoreErrorKind};
 pub use heartbeat::{Arbiter, Claim, Heartbeat, NodeRow, Ruling};
 pub use options::Options;
-#[cfg(feature = "postgres")]
-#[doc(hidden)]
-pub use postgres::fuzzing;
 pub use scans::{Floor, Now, Page, Polled, Scan, Scans};
 pub use selection::{Selected, Selection};
 #[cfg(feature = "sim")]

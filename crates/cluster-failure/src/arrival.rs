@@ -4,7 +4,7 @@
 /// How late the last heartbeats were, in microseconds after the expected time; negative if early.
 ///
 /// ```
-/// use cluster_failure::ArrivalWindow;
+/// use cluster_failure::internal::ArrivalWindow;
 ///
 /// let mut window = ArrivalWindow::new(3);
 /// for lateness_us in [900, -100, 0, 100] {

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 /// The worst score, S = 8 in the Lifeguard paper: timeouts grow at most ninefold.
-pub const SCORE_MAX: u8 = 8;
+pub(crate) const SCORE_MAX: u8 = 8;
 
 /// The local health score, from 0 (healthy) to 8.
 ///

@@ -6,8 +6,7 @@
 
 use std::time::Duration;
 
-use cluster_types::seed::Rng;
-use cluster_types::{Instant, Seed};
+use cluster_types::{Instant, Rng, Seed};
 
 use crate::config::ConfigError;
 
@@ -149,7 +148,6 @@ impl Backoff {
 }
 
 /// The nominal delays of a [`Backoff`], for the sibling crates' pauses that have no jitter, or one of their own.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct Doubling {
     initial: Duration,

@@ -14,7 +14,7 @@ pub const GAP_MIN: Duration = Duration::from_millis(250);
 /// Tracks the iterations of one loop.
 ///
 /// ```
-/// use cluster_failure::GapRule;
+/// use cluster_failure::internal::GapRule;
 /// use cluster_failure::types::Instant;
 /// use std::time::Duration;
 ///

@@ -13,9 +13,10 @@ use crate::breaker::{BreakerConfig, BreakerState, CircuitBreaker, Outcome, Permi
 /// Decides when user connections to a peer may be dialled. Probes and reconnection after a failure do not use the gate.
 ///
 /// ```
-/// use cluster_failure::breaker::Outcome;
-/// use cluster_failure::{BackoffConfig, BreakerConfig, DialGate};
+/// use cluster_failure::breaker::{BreakerConfig, Outcome};
+/// use cluster_failure::internal::DialGate;
 /// use cluster_failure::types::{Instant, Seed};
+/// use cluster_failure::BackoffConfig;
 ///
 /// let now = Instant::ORIGIN;
 /// let mut gate = DialGate::new(BackoffConfig::reconnect(), BreakerConfig::dialling(), Seed::new(1));

@@ -6,7 +6,7 @@ use std::time::Duration;
 /// Smoothed round-trip time (gain 1/8) and variation (gain 1/4).
 ///
 /// ```
-/// use cluster_failure::RttEstimator;
+/// use cluster_failure::internal::RttEstimator;
 /// use std::time::Duration;
 ///
 /// let (floor, ceiling) = (Duration::from_millis(10), Duration::from_millis(500));

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use cluster_types::{Instant, Seed};
 
-use crate::breaker::Outcome;
+use crate::arrival::ArrivalWindow;
+use crate::breaker::{BreakerConfig, Outcome};
+use crate::gate::DialGate;
+use crate::rtt::RttEstimator;
 use crate::{
-    ArrivalWindow, Backoff, BackoffConfig, BreakerConfig, Case, ConfigError, DialGate, Electorate, ExitCheck,
-    FailureDetector, FixedTimeout, Jitter, LocalHealth, PauseBudget, PhiAccrualDetector, PortProbe, RttEstimator,
-    VoteRule, Votes,
+    Backoff, BackoffConfig, Case, ConfigError, Electorate, ExitCheck, FailureDetector, FixedTimeout, Jitter,
+    LocalHealth, PauseBudget, PhiAccrualDetector, PortProbe, VoteRule, Votes,
 };
 
 const SECOND: Duration = Duration::from_secs(1);

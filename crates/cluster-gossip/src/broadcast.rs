@@ -17,7 +17,7 @@ use cluster_types::NodeId;
 
 /// A piece of news.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum News {
+pub(crate) enum News {
     /// The current record of a member.
     Claim(NodeId),
     /// One member's accusation of another.
@@ -31,7 +31,7 @@ pub enum News {
 
 /// The priority of a piece of news.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rank {
+pub(crate) enum Rank {
     /// A member is leaving. This goes before everything else.
     Leave,
     /// Everything else about members, including the first vote against each.
@@ -65,7 +65,7 @@ impl Place {
 
 /// The news that is still to be sent.
 #[derive(Debug, Default)]
-pub struct BroadcastQueue {
+pub(crate) struct BroadcastQueue {
     places: BTreeMap<Place, News>,
     /// The place of each piece of news. Each has at most one, so the size of the view bounds the queue.
     by_news: BTreeMap<News, Place>,
@@ -82,25 +82,25 @@ pub struct BroadcastQueue {
 /// About half of these are transmissions, so a vote that all members pass on misses one in e^4 of them. That is enough in
 /// a cluster of any size, because a verdict needs seven votes of ten.
 #[must_use]
-pub fn vote_transmissions(others: usize) -> u32 {
+pub(crate) fn vote_transmissions(others: usize) -> u32 {
     2 * others.clamp(2, 4) as u32
 }
 
 /// How often each member sends other news in a cluster of `members`.
 #[must_use]
-pub fn transmissions(members: usize) -> u32 {
+pub(crate) fn transmissions(members: usize) -> u32 {
     // The number of decimal digits of n is the logarithm of n + 1, rounded up.
     4 * (members.max(1).ilog10() + 1)
 }
 
 impl BroadcastQueue {
     /// Adds news that was not sent yet. If the same news is queued already, it starts again from zero.
-    pub fn push(&mut self, rank: Rank, news: News) {
+    pub(crate) fn push(&mut self, rank: Rank, news: News) {
         self.push_sent(rank, news, 0);
     }
 
     /// Adds news that was sent `times_sent` times already.
-    pub fn push_sent(&mut self, rank: Rank, news: News, times_sent: u32) {
+    pub(crate) fn push_sent(&mut self, rank: Rank, news: News, times_sent: u32) {
         self.remove(&news);
         let place = Place {
             after_leaves: rank != Rank::Leave,
@@ -118,12 +118,12 @@ impl BroadcastQueue {
 
     /// How often queued news was sent; 0 if it is not in the queue.
     #[must_use]
-    pub fn times_sent(&self, news: &News) -> u32 {
+    pub(crate) fn times_sent(&self, news: &News) -> u32 {
         self.by_news.get(news).map_or(0, |place| place.times_sent())
     }
 
     /// Removes news from the queue.
-    pub fn remove(&mut self, news: &News) {
+    pub(crate) fn remove(&mut self, news: &News) {
         if let Some(place) = self.by_news.remove(news) {
             self.places.remove(&place);
             self.holders.remove(news);
@@ -140,18 +140,18 @@ impl BroadcastQueue {
 
     /// Whether votes against a subject are queued.
     #[must_use]
-    pub fn has_votes(&self, subject: &NodeId) -> bool {
+    pub(crate) fn has_votes(&self, subject: &NodeId) -> bool {
         self.votes.contains_key(subject)
     }
 
     /// How many votes are queued.
     #[must_use]
-    pub fn votes(&self) -> usize {
+    pub(crate) fn votes(&self) -> usize {
         self.votes.values().map(BTreeSet::len).sum()
     }
 
     /// Removes every vote against a subject.
-    pub fn remove_votes(&mut self, subject: &NodeId) {
+    pub(crate) fn remove_votes(&mut self, subject: &NodeId) {
         let votes = self.votes.remove(subject).unwrap_or_default();
         for accuser in votes {
             self.remove(&News::Vote { subject: subject.clone(), accuser });
@@ -159,17 +159,17 @@ impl BroadcastQueue {
     }
 
     /// The queued news in the order of sending. Does not count it as sent.
-    pub fn iter(&self) -> impl Iterator<Item = &News> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &News> {
         self.places.values()
     }
 
     /// As [`iter`](Self::iter), without the news of a later rank than `last`.
-    pub fn up_to(&self, last: Rank) -> impl Iterator<Item = &News> {
+    pub(crate) fn up_to(&self, last: Rank) -> impl Iterator<Item = &News> {
         self.places.iter().filter(move |(place, _)| place.rank <= last).map(|(_, news)| news)
     }
 
     /// Counts news as sent once more, and removes it after `limit` times.
-    pub fn note_sent(&mut self, news: &News, limit: u32) {
+    pub(crate) fn note_sent(&mut self, news: &News, limit: u32) {
         let Some(place) = self.by_news.get_mut(news) else { return };
         self.times_sent_total += 1;
         if place.times_sent() + 1 >= limit {
@@ -181,7 +181,7 @@ impl BroadcastQueue {
     }
 
     /// Notes that `peer` has queued news. The first time for each peer, this counts as [sent](Self::note_sent).
-    pub fn note_held(&mut self, news: &News, peer: &NodeId, limit: u32) {
+    pub(crate) fn note_held(&mut self, news: &News, peer: &NodeId, limit: u32) {
         if self.by_news.contains_key(news) && !self.is_held_by(news, peer) {
             self.holders.entry(news.clone()).or_default().push(peer.clone());
             self.note_sent(news, limit);
@@ -190,25 +190,25 @@ impl BroadcastQueue {
 
     /// Whether `peer` is known to have queued news.
     #[must_use]
-    pub fn is_held_by(&self, news: &News, peer: &NodeId) -> bool {
+    pub(crate) fn is_held_by(&self, news: &News, peer: &NodeId) -> bool {
         self.holders.get(news).is_some_and(|holders| holders.contains(peer))
     }
 
     /// How often news was sent so far, in total.
     #[must_use]
-    pub const fn times_sent_total(&self) -> u64 {
+    pub(crate) const fn times_sent_total(&self) -> u64 {
         self.times_sent_total
     }
 
     /// Whether the queue is empty.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.places.is_empty()
     }
 
     /// How many pieces of news are queued.
-    #[must_use]
-    pub fn len(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
         self.places.len()
     }
 }

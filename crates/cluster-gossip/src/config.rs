@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_failure::{ConfigError, PauseBudget};
 
 /// How many observers each member has, and about how many members each node observes: the monitoring graph's K.
-pub const OBSERVERS: usize = 10;
+pub(crate) const OBSERVERS: usize = 10;
 
 /// The settings of [`Swim`](crate::Swim).
 ///

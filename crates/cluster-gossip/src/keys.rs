@@ -18,7 +18,7 @@
 mod detours;
 mod digest;
 mod inbox;
-mod member;
+pub(crate) mod member;
 mod neighbours;
 mod outbox;
 mod replica;

@@ -14,52 +14,49 @@
 //! - [`traits`] has the registry and the health checker as traits, for code that is tested with mocks.
 //! - The re-exports `types` and `failure` have the other types that these signatures name.
 
-#[doc(hidden)]
-pub mod broadcast;
-#[doc(hidden)]
-pub mod config;
+mod broadcast;
+mod config;
 mod digest;
+mod fuzzing;
+mod health;
 #[doc(hidden)]
-pub mod fuzzing;
-#[doc(hidden)]
-pub mod health;
-#[doc(hidden)]
-pub mod keys;
-#[doc(hidden)]
-pub mod plan;
+pub mod internal;
+mod keys;
+mod plan;
 mod proof;
-#[doc(hidden)]
-pub mod registry;
-#[doc(hidden)]
-pub mod seal;
-#[doc(hidden)]
-pub mod sites;
+mod registry;
+mod seal;
+mod sites;
 mod slots;
-#[doc(hidden)]
-pub mod swim;
+mod swim;
 pub mod traits;
-#[doc(hidden)]
-pub mod user_broadcasts;
-#[doc(hidden)]
-pub mod views;
-#[doc(hidden)]
-pub mod wire;
+mod user_broadcasts;
+mod views;
+mod wire;
 
 pub use config::{PlanKind, SwimConfig};
 pub use health::{HealthChecker, HealthConfig};
 #[cfg(feature = "mock")]
 pub use plan::MockProbePlan;
 pub use plan::{ProbePlan, RingPlan, RoundRobinPlan};
+pub use proof::{CertificateTag, Proof};
 pub use registry::{MemberTable, SharedNodeRegistry, Statement};
-pub use seal::{CertificateTag, Checked, NoSeal, Proof, Seal};
+pub use seal::{Checked, NoSeal, Seal};
 pub use swim::{
     ClockOffset, ForgetError, Grounds, LeaveProgress, MajorityStanding, Output, PeerInfo, Prejoined, Probing,
     RequestToken, Swim, SwimStats, Welcome,
 };
-#[doc(hidden)]
-pub use user_broadcasts::Broadcast;
 pub use user_broadcasts::{BROADCAST_LEN_MAX, BroadcastError};
+pub use views::{ViewChange, ViewId};
 pub use wire::Vote;
+
+/// What a node knows of its members' keys, and their limits.
+pub mod member_keys {
+    pub use crate::keys::{
+        KEY_LEN_MAX, KEY_OVERHEAD, KeyBatch, KeyChange, KeyError, Lack, MEMBER_SIZE_MAX, MemberKeys, TOTAL_SIZE_MAX,
+        VALUE_LEN_MAX,
+    };
+}
 
 /// The crates below, re-exported as a whole, so that a driver needs no other dependency.
 pub use {cluster_failure as failure, cluster_types as types};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 pub const PROOF_LEN_MAX: usize = 544;
 
 /// The longest certificate that is sent, in bytes, including the intermediate certificates up to its authority.
-pub const CERTIFICATE_LEN_MAX: usize = 16 * 1024;
+pub(crate) const CERTIFICATE_LEN_MAX: usize = 16 * 1024;
 
 /// Identifies a certificate within a cluster. It only helps to find the certificate and proves nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

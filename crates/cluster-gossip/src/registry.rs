@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_sites::planted;
+use cluster_types::internal::EventBus;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::limits::EVENT_RING_LEN;
-use cluster_types::sync::Mutex;
-use cluster_types::{Claim, Event, EventBus, EventKind, Evidence, Instant, Member, NodeId, State, Subscription};
+use cluster_types::{Claim, Event, EventKind, Evidence, Instant, Member, NodeId, State, Subscription};
 
 pub use table::MemberTable;
 
@@ -198,21 +199,6 @@ impl SharedNodeRegistry {
         self.bus.subscribe()
     }
 
-    /// Subscribes to the names of the members whose records change without an event: this node when its metadata changes,
-    /// and members that are away, failed or left.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn silent_changes(&self) -> Subscription<(), NodeId> {
-        self.silent.subscribe()
-    }
-
-    /// Whether this is the name of the registry's own node.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_own(&self, node: &NodeId) -> bool {
-        *node == self.own
-    }
-
     /// Forgets all members without publishing events, for shutdown.
     pub fn clear(&self) {
         self.bus.publish(|table| {
@@ -338,6 +324,28 @@ fn moved(before: &Member, after: &Member) -> bool {
 /// Evidence for a verdict that came without any.
 const fn hearsay() -> Evidence {
     Evidence::bare(cluster_types::Accusation::Gossip)
+}
+
+/// What the manager needs of [`SharedNodeRegistry`].
+pub trait RegistryInternals {
+    /// Subscribes to the names of the members whose records change without an event: this node when its metadata changes,
+    /// and members that are away, failed or left.
+    #[must_use]
+    fn silent_changes(&self) -> Subscription<(), NodeId>;
+
+    /// Whether this is the name of the registry's own node.
+    #[must_use]
+    fn is_own(&self, node: &NodeId) -> bool;
+}
+
+impl RegistryInternals for SharedNodeRegistry {
+    fn silent_changes(&self) -> Subscription<(), NodeId> {
+        self.silent.subscribe()
+    }
+
+    fn is_own(&self, node: &NodeId) -> bool {
+        *node == self.own
+    }
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cluster_types::{Claim, Feature, NodeId, State};
 
-pub use crate::proof::{CERTIFICATE_LEN_MAX, CertificateTag, PROOF_LEN_MAX, Proof};
+pub(crate) use crate::proof::{CERTIFICATE_LEN_MAX, CertificateTag, PROOF_LEN_MAX, Proof};
 use crate::user_broadcasts::{Broadcast, BroadcastId};
 use crate::wire::{Vote, bytes_of};
 

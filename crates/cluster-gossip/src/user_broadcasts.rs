@@ -36,10 +36,10 @@ pub struct BroadcastId {
 /// One broadcast.
 ///
 /// ```
-/// use cluster_gossip::swim::Prejoined;
-/// use cluster_gossip::wire::Datagram;
-/// use cluster_gossip::{Broadcast, Output, PeerInfo, SwimConfig};
+/// use cluster_gossip::internal::wire::Datagram;
+/// use cluster_gossip::internal::Broadcast;
 /// use cluster_gossip::types::{Claim, Incarnation, Instant, Life, Seed};
+/// use cluster_gossip::{Output, PeerInfo, Prejoined, SwimConfig};
 ///
 /// let (boot_ms, now) = (1_795_000_000_000, Instant::ORIGIN);
 /// let alive = |name: &str, port| {

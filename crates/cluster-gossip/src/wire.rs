@@ -9,8 +9,8 @@
 //! are not lost but passed on: see [`Facts`](cluster_types::Facts).
 #![deny(clippy::cast_possible_truncation)]
 
-pub mod datagram;
-pub mod exchange;
+pub(crate) mod datagram;
+pub(crate) mod exchange;
 mod update;
 
 pub use datagram::{Datagram, DatagramKind, DatagramWriter};

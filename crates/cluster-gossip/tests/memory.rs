@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use allocation_counter::measure;
-use cluster_gossip::wire::{Entry, Request, Update};
+use cluster_gossip::internal::wire::{Entry, Request, Update};
 use cluster_gossip::{Output, PeerInfo, SharedNodeRegistry, Statement, Swim, SwimConfig};
 use cluster_types::{Claim, Incarnation, Instant, Life, Metadata, Seed};
 

@@ -12,7 +12,7 @@ use cluster_manager::pool::Spawner;
 use cluster_manager::pool::client::CallOutcome;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::transport::{CloseCode, RecvHalf, SendHalf};
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use http_body::Frame;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep};

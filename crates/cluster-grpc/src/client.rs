@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use cluster_manager::internal::ClusterInternals;
 use cluster_manager::{Cluster, Headers, MemberInfo, NodeId};
 use tokio::time::Instant;
 use tonic::Status;

@@ -5,8 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::BytesMut;
-use cluster_manager::pool::CloseCode;
-use cluster_manager::pool::transport::RecvHalf;
+use cluster_manager::pool::transport::{CloseCode, RecvHalf};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::metadata::{self, TRAILERS};

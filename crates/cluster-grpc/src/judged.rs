@@ -7,7 +7,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use cluster_manager::pool::client::{CallOutcome, LateOutcome};
+use cluster_manager::pool::client::CallOutcome;
+use cluster_manager::pool::internal::LateOutcome;
 use futures_util::FutureExt;
 use http::HeaderMap;
 use http_body::Frame;

@@ -10,8 +10,9 @@
 
 mod call;
 mod client;
+mod fuzzing;
 #[doc(hidden)]
-pub mod fuzzing;
+pub mod internal;
 mod judged;
 mod managed;
 mod metadata;

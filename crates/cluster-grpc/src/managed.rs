@@ -11,10 +11,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::pool::client::{CallOutcome, LateOutcome, MaybeUnsent, RetryError, TrackedCall};
-use cluster_manager::pool::{ClientError, ManagedConnection};
-use cluster_manager::types::sync::Mutex;
-use cluster_manager::{ConnectionManager, Headers, LinkStream, MessageError, Retry};
+use cluster_manager::pool::ManagedConnection;
+use cluster_manager::pool::client::{CallOutcome, ClientError, MaybeUnsent, RetryError, TrackedCall};
+use cluster_manager::pool::internal::{
+    ClientInternals, LateOutcome, LinkInternals, execute_stream, late_outcome, take_tracked_call,
+};
+use cluster_manager::pool::link::LinkStream;
+use cluster_manager::types::internal::sync::Mutex;
+use cluster_manager::{ConnectionManager, Headers, MessageError, Retry};
 use http_body_util::{BodyExt, Full};
 use tokio::time::Instant;
 use tonic::body::Body;
@@ -208,11 +212,11 @@ impl Call {
 
     async fn send_message(&self, message: &Bytes) -> Sent {
         let operation = |connection: Arc<ManagedConnection>| async move {
-            let tracked = connection.take_tracked_call();
+            let tracked = take_tracked_call(&connection);
             let attempt = match self.open(&connection).await {
                 Ok(stream) => {
                     let body = Body::new(Full::new(message.clone()));
-                    self.exchange(stream, body, self.client.late_outcome(&tracked)).await
+                    self.exchange(stream, body, late_outcome(&self.client, &tracked)).await
                 }
                 Err(failed) => *failed,
             };
@@ -223,7 +227,7 @@ impl Call {
 
     async fn send_stream_once(&self, mut body: Body) -> Sent {
         let operation = |connection| self.attempt_stream(connection, std::mem::take(&mut body));
-        self.client.execute_stream(false, operation).await
+        execute_stream(&self.client, false, operation).await
     }
 
     async fn send_stream_with_retries(&self, body: Body) -> Sent {
@@ -239,7 +243,7 @@ impl Call {
                 failed
             })
         };
-        self.client.execute_stream(true, operation).await
+        execute_stream(&self.client, true, operation).await
     }
 
     async fn attempt_stream(&self, connection: ManagedConnection, body: Body) -> Result<Attempt, Box<Attempt>> {
@@ -255,12 +259,12 @@ impl Call {
             let _kept = &in_body;
             frame
         });
-        let mut exchange = pin!(self.exchange(stream, Body::new(body), self.client.late_outcome(&tracked)));
+        let mut exchange = pin!(self.exchange(stream, Body::new(body), late_outcome(&self.client, &tracked)));
         let attempt = match tokio::time::timeout(UPLOAD_COUNTED_MAX, &mut exchange).await {
             Ok(attempt) => attempt.report(tracked),
             Err(_elapsed) if uploading.strong_count() == 0 => exchange.await.report(tracked),
             Err(_elapsed) => {
-                let late = self.client.late_outcome(&tracked);
+                let late = late_outcome(&self.client, &tracked);
                 tracked.finish(CallOutcome::Inconclusive);
                 drop(connection);
                 let attempt = exchange.await;

@@ -12,7 +12,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cluster_manager::Headers;
-use cluster_manager::pool::peer::HEADERS_LEN_MAX;
+use cluster_manager::pool::internal::HEADERS_LEN_MAX;
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::Status;

@@ -17,8 +17,8 @@ use crate::status;
 /// Maximum number of bytes read at once.
 const CHUNK: usize = 64 * 1024;
 
-/// Maximum length of metadata; see [`HEADERS_LEN_MAX`](cluster_manager::pool::peer::HEADERS_LEN_MAX).
-const METADATA_MAX: usize = cluster_manager::pool::peer::HEADERS_LEN_MAX;
+/// Maximum length of metadata; see [`HEADERS_LEN_MAX`](cluster_manager::pool::internal::HEADERS_LEN_MAX).
+const METADATA_MAX: usize = cluster_manager::pool::internal::HEADERS_LEN_MAX;
 
 /// What arrived next.
 #[derive(Debug)]

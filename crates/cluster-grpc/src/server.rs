@@ -11,10 +11,9 @@ use std::task::{Context as TaskContext, Poll, ready};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use cluster_manager::pool::link::LinkStream;
-use cluster_manager::pool::router::ChannelTaken;
+use cluster_manager::pool::link::{Link, LinkStream};
+use cluster_manager::pool::router::{ChannelTaken, StreamHandler};
 use cluster_manager::pool::transport::{CloseCode, SendHalf};
-use cluster_manager::pool::{Link, StreamHandler};
 use cluster_manager::{Cluster, Context};
 use futures_util::FutureExt;
 use http_body::Frame;

@@ -3,7 +3,9 @@
 use std::io;
 
 use cluster_manager::pool::client::CallOutcome;
-use cluster_manager::pool::{CloseCode, PeerError, display_chain, transport};
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::pool::peer::PeerError;
+use cluster_manager::pool::transport::{self, CloseCode};
 use cluster_manager::{Fate, MessageError};
 use tonic::{Code, Status};
 use tower::BoxError;

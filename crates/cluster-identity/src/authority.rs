@@ -12,8 +12,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;
 use time::OffsetDateTime;
 
-use super::Validity;
-use super::{Credentials, CredentialsError, Identity, Naming, PkiError, Role, SCHEME, encoded};
+use super::{Credentials, CredentialsError, Identity, Naming, PkiError, Role, SCHEME, Validity, encoded};
+use crate::{IdentityError, uris_of};
 
 /// Ten years: renewing an authority affects every node.
 const AUTHORITY_DAYS: u32 = 3_650;
@@ -126,7 +126,7 @@ impl Authority {
         let certificate = certificates.iter().find(is_its).cloned().ok_or_else(|| PkiError::Issue {
             reason: "the authority's key matches none of its certificates: one of the two files belongs to another authority".into(),
         })?;
-        let cluster = super::cluster_of_authority(&certificate).map_err(|source| PkiError::Identity { source })?;
+        let cluster = cluster_of_authority(&certificate).map_err(|source| PkiError::Identity { source })?;
         // A signed certificate takes only the issuer's name and key id from these, and both follow from the cluster and
         // the key.
         let params = authority_params(&cluster, Validity::days(0, 1))?;
@@ -206,4 +206,18 @@ impl Authority {
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         Ok(Credentials::from_der(vec![certificate], key, vec![self.certificate.clone()], naming)?)
     }
+}
+
+/// The cluster that an authority's certificate is for.
+///
+/// # Errors
+/// The certificate has no `cluster://NAME` URI.
+pub fn cluster_of_authority(certificate: &CertificateDer<'_>) -> Result<ClusterName, IdentityError> {
+    let uris = uris_of(certificate)?;
+    let [uri] = uris.as_slice() else {
+        return Err(IdentityError::Absent);
+    };
+    let malformed = IdentityError::Malformed { uri: uri.clone(), why: "an authority's must be cluster://CLUSTER" };
+    let text = uri.strip_prefix(SCHEME).ok_or(malformed)?;
+    ClusterName::new(text).map_err(|e| IdentityError::Name { uri: uri.clone(), source: e })
 }

@@ -15,9 +15,11 @@ use super::facts::validity_of;
 use super::signature_cache::SignatureCache;
 use super::{Revocations, Validity, signed};
 
+/// The longest certificate chain that is accepted.
+pub(super) const CHAIN_MAX: usize = 8;
+
 /// The role in which a peer presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum TlsRole {
     /// The side that was dialled.
     Server,
@@ -178,4 +180,30 @@ impl Chains {
         };
         checked.err()
     }
+}
+
+/// Encodes a certificate and its intermediate certificates: each is preceded by its length in four bytes,
+/// little-endian.
+#[must_use]
+pub fn encode_chain(chain: &[CertificateDer<'_>]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for certificate in chain {
+        let len = u32::try_from(certificate.len()).unwrap_or(u32::MAX);
+        bytes.extend_from_slice(&len.to_le_bytes());
+        bytes.extend_from_slice(certificate);
+    }
+    bytes
+}
+
+pub(super) fn decode_chain(mut bytes: &[u8]) -> Option<Vec<CertificateDer<'_>>> {
+    let mut chain = Vec::new();
+    while let Some((len, rest)) = bytes.split_first_chunk::<4>() {
+        let (certificate, rest) = rest.split_at_checked(usize::try_from(u32::from_le_bytes(*len)).ok()?)?;
+        if chain.len() == CHAIN_MAX {
+            return None;
+        }
+        chain.push(CertificateDer::from(certificate));
+        bytes = rest;
+    }
+    bytes.is_empty().then_some(chain)
 }

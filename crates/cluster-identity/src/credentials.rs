@@ -9,15 +9,13 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
-use super::NodeSecret;
-use super::chains::{Chains, TlsRole};
+use super::chains::{CHAIN_MAX, Chains, TlsRole, encode_chain};
 use super::expiry::{authority_warning, is_authority_ending};
 use super::facts::{CertificateFacts, build_chain, validity_of};
 use super::fault::{CredentialsError, fault_of_chain, unsupported_constraints, why_none_fits};
 use super::signature_cache::SignatureCache;
-use super::statements::CHAIN_MAX;
 use super::token_name::TokenName;
-use super::{Fingerprint, Identity, Naming, Role, Validity, encoded};
+use super::{Fingerprint, Identity, Naming, NodeSecret, Role, Validity, encoded};
 use crate::crypto::default_provider;
 use crate::input::Secret;
 
@@ -165,18 +163,6 @@ impl Credentials {
         &self.certified_key.0
     }
 
-    #[doc(hidden)]
-    pub const fn provider(&self) -> &Arc<CryptoProvider> {
-        &self.provider
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_provider(self, provider: Arc<CryptoProvider>) -> Self {
-        // Another provider may refuse a key that this one accepts.
-        Self { provider, signature_cache: Arc::default(), ..self }
-    }
-
     pub(super) fn signature_cache(&self) -> Arc<SignatureCache> {
         Arc::clone(&self.signature_cache)
     }
@@ -212,10 +198,10 @@ impl Credentials {
     }
 
     /// The certificate that the node presents and its intermediate certificates, encoded for
-    /// [`Signatures::learn`](super::Signatures::learn).
+    /// [`Signatures::learn`](crate::statements::Signatures::learn).
     #[must_use]
     pub fn certificate_chain(&self) -> Vec<u8> {
-        super::statements::encode_chain(&self.certified_key.cert)
+        encode_chain(&self.certified_key.cert)
     }
 
     /// When the node's own certificate is valid. An intermediate certificate may expire sooner: see
@@ -246,21 +232,6 @@ impl Credentials {
         self.accepted_until(unix_s).ok()
     }
 
-    /// A warning if the authority that has signed these credentials expires soon or has expired.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn authority_warning(&self, unix_s: u64) -> Option<String> {
-        // The usual answer needs only the dates, and no signature.
-        let is_ending = |authority| validity_of(authority).is_ok_and(|validity| is_authority_ending(validity, unix_s));
-        if !self.authorities.iter().any(is_ending) {
-            return None;
-        }
-        let chains = Chains::under(&self.authorities, &self.provider).ok()?.with_cache(self.signature_cache());
-        let now = UnixTime::since_unix_epoch(Duration::from_secs(unix_s));
-        let authority = chains.authority_of(self.certificate(), self.certified_key.cert.get(1..)?, now)?;
-        authority_warning(&CertificateFacts::of(authority).ok()?, unix_s)
-    }
-
     fn accepted_until(&self, unix_s: u64) -> Result<u64, CredentialsError> {
         let unusable = |reason| CredentialsError::Refused { reason };
         let chains =
@@ -284,11 +255,6 @@ impl Credentials {
             Err(error) => Err(error),
         }
     }
-
-    #[doc(hidden)]
-    pub const fn secret(&self) -> &NodeSecret {
-        &self.secret
-    }
 }
 
 /// Selects the certificates that may be trusted. The file may also contain the node's own certificate, and trusting
@@ -302,4 +268,48 @@ fn authorities_among(
     };
     let authorities: Vec<_> = all.into_iter().filter(is_one).collect();
     if authorities.is_empty() { Err(CredentialsError::NoAuthority) } else { Ok(authorities) }
+}
+
+/// What sibling crates need of [`Credentials`].
+pub trait CredentialsInternals {
+    /// The cryptography that these credentials use.
+    fn provider(&self) -> &Arc<CryptoProvider>;
+
+    /// The same credentials, with other cryptography.
+    #[must_use]
+    fn with_provider(self, provider: Arc<CryptoProvider>) -> Self;
+
+    /// A warning if the authority that has signed these credentials expires soon or has expired.
+    #[must_use]
+    fn authority_warning(&self, unix_s: u64) -> Option<String>;
+
+    /// The secret from which this node derives its other keys.
+    fn secret(&self) -> &NodeSecret;
+}
+
+impl CredentialsInternals for Credentials {
+    fn provider(&self) -> &Arc<CryptoProvider> {
+        &self.provider
+    }
+
+    fn with_provider(self, provider: Arc<CryptoProvider>) -> Self {
+        // Another provider may refuse a key that this one accepts.
+        Self { provider, signature_cache: Arc::default(), ..self }
+    }
+
+    fn authority_warning(&self, unix_s: u64) -> Option<String> {
+        // The usual answer needs only the dates, and no signature.
+        let is_ending = |authority| validity_of(authority).is_ok_and(|validity| is_authority_ending(validity, unix_s));
+        if !self.authorities.iter().any(is_ending) {
+            return None;
+        }
+        let chains = Chains::under(&self.authorities, &self.provider).ok()?.with_cache(self.signature_cache());
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(unix_s));
+        let authority = chains.authority_of(self.certificate(), self.certified_key.cert.get(1..)?, now)?;
+        authority_warning(&CertificateFacts::of(authority).ok()?, unix_s)
+    }
+
+    fn secret(&self) -> &NodeSecret {
+        &self.secret
+    }
 }

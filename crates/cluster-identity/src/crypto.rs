@@ -12,7 +12,8 @@ use aws_lc_rs as library;
 use ring as library;
 use rustls::crypto::CryptoProvider;
 
-pub use library::{digest, hkdf, hmac};
+pub(crate) use library::digest;
+pub use library::{hkdf, hmac};
 
 #[cfg(not(any(feature = "ring", feature = "aws-lc-rs", feature = "fips")))]
 compile_error!("a crypto provider is needed: enable one of the features `ring` (the default), `aws-lc-rs` or `fips`");

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use cluster_types::{Blame, Blamed, NodeId};
 
-use crate::{CredentialsError, Identity, IdentityError, Revocations, display_chain};
+use crate::fault::display_chain;
+use crate::{CredentialsError, Identity, IdentityError, Revocations};
 
 /// Why keys or certificates could not be made or loaded. Existing files are unchanged.
 ///

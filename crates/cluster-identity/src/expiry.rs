@@ -2,7 +2,8 @@
 
 use rustls::pki_types::CertificateDer;
 
-use super::{CertificateFacts, Validity, date, token_name};
+use super::{CertificateFacts, Validity, token_name};
+use crate::fault::date;
 
 /// How long before its expiry an authority is warned of, since replacing it takes three rounds. One that is short-lived
 /// is warned of in its last tenth, because SPIRE signs with it until its last sixth.

@@ -86,7 +86,6 @@ impl Blamed for CredentialsError {
 }
 
 /// An error and all its causes, in one line.
-#[doc(hidden)]
 pub fn display_chain(error: &dyn std::error::Error) -> String {
     let mut words = error.to_string();
     let mut cause = error.source();
@@ -101,7 +100,6 @@ pub fn display_chain(error: &dyn std::error::Error) -> String {
 }
 
 /// A UTC time to the second, in the usual form: `2026-12-18T09:30:00Z`.
-#[doc(hidden)]
 pub fn date(unix_s: u64) -> String {
     let time = DateTime::from_unix_duration(std::time::Duration::from_secs(unix_s));
     time.map_or_else(|_| format!("{unix_s} s after 1970"), |time| time.to_string())

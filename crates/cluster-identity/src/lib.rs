@@ -20,18 +20,17 @@ mod armour;
 mod authority;
 mod chains;
 mod credentials;
-#[doc(hidden)]
-pub mod crypto;
+mod crypto;
 mod encoded;
 mod error;
 mod expiry;
 mod facts;
 mod fault;
 mod files;
+mod fuzzing;
+mod input;
 #[doc(hidden)]
-pub mod fuzzing;
-#[doc(hidden)]
-pub mod input;
+pub mod internal;
 mod naming;
 mod pki;
 mod reload;
@@ -44,13 +43,10 @@ mod standing;
 mod statements;
 mod token;
 mod token_name;
-#[doc(hidden)]
-pub mod trust;
+mod trust;
 mod validity;
-#[doc(hidden)]
-pub mod verify;
-#[doc(hidden)]
-pub mod words;
+mod verify;
+mod words;
 
 use std::fmt;
 
@@ -58,15 +54,12 @@ use cluster_types::{ClusterName, IdError, NodeId};
 use rustls::pki_types::CertificateDer;
 
 pub use authority::Authority;
-#[doc(hidden)]
-pub use chains::TlsRole;
 pub use credentials::Credentials;
+pub use crypto::default_provider;
 pub use encoded::EncodingError;
 pub use error::PkiError;
 pub use facts::CertificateFacts;
 pub use fault::CredentialsError;
-#[doc(hidden)]
-pub use fault::{date, display_chain};
 pub use naming::{Naming, NamingError};
 pub use pki::{CertificateReport, Pki};
 pub use reload::ReloadError;
@@ -76,20 +69,8 @@ pub use secret::NodeSecret;
 pub use source::MockCredentialsSource;
 pub use source::{CredentialFiles, CredentialsSource, TokenSource};
 pub use standing::CertificateStanding;
-#[doc(hidden)]
-pub use standing::Shown;
-#[doc(hidden)]
-pub use statements::encode_chain;
-#[doc(hidden)]
-pub use statements::{Signature, SignatureCheck, Signatures};
 pub use token::{Token, TokenError, Tokens};
-#[doc(hidden)]
-pub use token_name::TOKEN_SHOWN;
 pub use validity::Validity;
-
-pub use crate::crypto::default_provider;
-#[doc(hidden)]
-pub use crate::crypto::sha256;
 
 /// The holder's role according to its certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -178,21 +159,6 @@ fn uris_of(certificate: &CertificateDer<'_>) -> Result<Vec<String>, IdentityErro
     let parsed = webpki::EndEntityCert::try_from(certificate)
         .map_err(|e| IdentityError::Unreadable { reason: e.to_string() })?;
     Ok(parsed.valid_uri_names().map(str::to_owned).collect())
-}
-
-/// The cluster that an authority's certificate is for.
-///
-/// # Errors
-/// The certificate has no `cluster://NAME` URI.
-#[doc(hidden)]
-pub fn cluster_of_authority(certificate: &CertificateDer<'_>) -> Result<ClusterName, IdentityError> {
-    let uris = uris_of(certificate)?;
-    let [uri] = uris.as_slice() else {
-        return Err(IdentityError::Absent);
-    };
-    let malformed = IdentityError::Malformed { uri: uri.clone(), why: "an authority's must be cluster://CLUSTER" };
-    let text = uri.strip_prefix(SCHEME).ok_or(malformed)?;
-    ClusterName::new(text).map_err(|e| IdentityError::Name { uri: uri.clone(), source: e })
 }
 
 /// Why a certificate carries no usable identity.

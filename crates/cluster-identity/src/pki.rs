@@ -6,7 +6,7 @@
 //! first one's file. There is no lock file that a killed process could leave behind, and the next command completes
 //! what an interrupted one began.
 
-mod report;
+pub(crate) mod report;
 mod request;
 mod revoked;
 
@@ -20,16 +20,14 @@ use rustls::pki_types::CertificateDer;
 
 pub use report::CertificateReport;
 
-use super::PkiError;
 use super::authority::{Authority, NODE_LIFETIME};
 use super::error::RESERVED;
 use super::facts::CertificateFacts;
 use super::files::{Access, file_error, place, place_new, read, remove_abandoned};
 use super::revocation::RevocationFile;
 use super::token_name::TokenName;
-use super::{
-    Credentials, CredentialsError, Identity, Naming, NodeSecret, Role, Tokens, Validity, cluster_of_authority, encoded,
-};
+use super::{Credentials, CredentialsError, Identity, Naming, NodeSecret, PkiError, Role, Tokens, Validity, encoded};
+use crate::authority::cluster_of_authority;
 
 /// The directory of the clients' files. Node names cannot contain a `/`, so it clashes with none of their files.
 const CLIENTS: &str = "clients";
@@ -169,7 +167,7 @@ impl Pki {
     /// peers would refuse the certificate for a reason other than its validity period.
     pub fn load_or_issue(&self, holder: impl Into<Role>, unix_s: u64) -> Result<Credentials, PkiError> {
         let (credentials, obstacle) = self.load_or_try_to_issue(&holder.into(), unix_s)?;
-        if let Some(error) = obstacle.map(|error| crate::display_chain(&error)) {
+        if let Some(error) = obstacle.map(|error| crate::fault::display_chain(&error)) {
             tracing::warn!(%error, "cannot issue a new certificate: using the existing one");
         }
         Ok(credentials)

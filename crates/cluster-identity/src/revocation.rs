@@ -1,6 +1,6 @@
 //! Revocation: certificates that are no longer accepted, although an authority signed them and they have not expired.
 
-mod lists;
+pub(crate) mod lists;
 mod sources;
 
 use std::collections::BTreeSet;
@@ -205,14 +205,6 @@ impl Revocations {
         self.lists.extend(other.lists);
         self.may_be_key |= other.may_be_key;
         self
-    }
-
-    /// Adds what `former` revokes: while a file cannot be read, nobody knows which of that it still holds.
-    #[doc(hidden)]
-    pub fn keep(&mut self, former: &Self) {
-        let lists =
-            former.lists.iter().filter(|old| !self.lists.iter().any(|new| new.includes(old))).cloned().collect();
-        *self = std::mem::take(self).and(Self { lists, ..former.clone() });
     }
 
     /// Says whom it revokes: one phrase for each name, fingerprint and list.

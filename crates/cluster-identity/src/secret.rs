@@ -71,14 +71,6 @@ impl NodeSecret {
             other => other,
         }
     }
-
-    /// Derives a key for one purpose: the HMAC-SHA256 of the purpose under the secret.
-    #[doc(hidden)]
-    pub fn derive(&self, purpose: &str) -> [u8; 32] {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
-        let tag = hmac::sign(&key, purpose.as_bytes());
-        tag.as_ref().try_into().expect("HMAC-SHA256 is 32 bytes")
-    }
 }
 
 impl fmt::Debug for NodeSecret {
@@ -89,6 +81,20 @@ impl fmt::Debug for NodeSecret {
 
 pub(super) fn parse_hex(text: &str) -> Option<[u8; 32]> {
     hex::FromHex::from_hex(text).ok()
+}
+
+/// What sibling crates need of [`NodeSecret`].
+pub trait NodeSecretInternals {
+    /// Derives a key for one purpose: the HMAC-SHA256 of the purpose under the secret.
+    fn derive(&self, purpose: &str) -> [u8; 32];
+}
+
+impl NodeSecretInternals for NodeSecret {
+    fn derive(&self, purpose: &str) -> [u8; 32] {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.0);
+        let tag = hmac::sign(&key, purpose.as_bytes());
+        tag.as_ref().try_into().expect("HMAC-SHA256 is 32 bytes")
+    }
 }
 
 #[cfg(test)]

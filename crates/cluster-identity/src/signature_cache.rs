@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm};
 
 use crate::crypto::sha256;
@@ -75,9 +75,10 @@ mod tests {
     use rustls::server::danger::ClientCertVerifier;
 
     use super::*;
+    use crate::statements::Signatures;
     use crate::trust::Trust;
     use crate::verify::MemberVerifier;
-    use crate::{Authority, Signatures, Validity};
+    use crate::{Authority, Validity};
 
     /// Gives the same verdict on every signature.
     #[derive(Debug)]

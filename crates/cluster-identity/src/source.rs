@@ -8,12 +8,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 pub use files::CredentialFiles;
 pub use token::TokenSource;
 
-use super::{Credentials, Pki, PkiError, Revocations, Role, display_chain};
+use super::{Credentials, Pki, PkiError, Revocations, Role};
+use crate::fault::display_chain;
 
 /// Provides credentials repeatedly, so that a running process can adopt new ones.
 #[cfg_attr(feature = "mock", mockall::automock)]

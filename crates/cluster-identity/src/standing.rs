@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 
@@ -30,7 +30,6 @@ pub enum CertificateStanding {
 
 /// The certificates that the two sides of a connection presented.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Shown {
     identity: Identity,
     chain: Vec<CertificateDer<'static>>,

@@ -12,12 +12,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster_types::NodeId;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::chains::TlsRole;
+use super::chains::{TlsRole, decode_chain, encode_chain};
 use super::facts::validity_of;
 use super::trust::Trust;
 use super::{Credentials, Fingerprint, Identity, PkiError, ReloadError, Revocations};
@@ -26,12 +26,8 @@ use super::{Credentials, Fingerprint, Identity, PkiError, ReloadError, Revocatio
 /// another or left.
 const KNOWN_MAX: usize = 4_096;
 
-/// The longest certificate chain that is accepted.
-pub(super) const CHAIN_MAX: usize = 8;
-
 /// The signature of a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Signature {
     /// Identifies the signer's certificate among the known ones.
     pub certificate: u64,
@@ -41,7 +37,6 @@ pub struct Signature {
 
 /// The result of checking a signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum SignatureCheck {
     /// The signer signed this.
     Good,
@@ -52,7 +47,6 @@ pub enum SignatureCheck {
 }
 
 /// Signs with the current credentials, and checks signatures of other members.
-#[doc(hidden)]
 pub struct Signatures {
     trust: Trust,
     algorithms: WebPkiSupportedAlgorithms,
@@ -236,38 +230,11 @@ fn tag_of(certificate: &CertificateDer<'_>) -> u64 {
     Fingerprint::of(certificate).short()
 }
 
-/// Encodes a certificate and its intermediate certificates: each is preceded by its length in four bytes,
-/// little-endian.
-#[must_use]
-#[doc(hidden)]
-pub fn encode_chain(chain: &[CertificateDer<'_>]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for certificate in chain {
-        let len = u32::try_from(certificate.len()).unwrap_or(u32::MAX);
-        bytes.extend_from_slice(&len.to_le_bytes());
-        bytes.extend_from_slice(certificate);
-    }
-    bytes
-}
-
-fn decode_chain(mut bytes: &[u8]) -> Option<Vec<CertificateDer<'_>>> {
-    let mut chain = Vec::new();
-    while let Some((len, rest)) = bytes.split_first_chunk::<4>() {
-        let (certificate, rest) = rest.split_at_checked(usize::try_from(u32::from_le_bytes(*len)).ok()?)?;
-        if chain.len() == CHAIN_MAX {
-            return None;
-        }
-        chain.push(CertificateDer::from(certificate));
-        bytes = rest;
-    }
-    bytes.is_empty().then_some(chain)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Validity;
-    use crate::{Authority, Role};
+    use crate::chains::CHAIN_MAX;
+    use crate::{Authority, Role, Validity};
 
     const NOW: u64 = 1_795_000_000;
 

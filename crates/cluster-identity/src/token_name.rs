@@ -5,11 +5,11 @@ use std::fmt;
 use cluster_types::ClusterName;
 use rustls::pki_types::CertificateDer;
 
+use super::Identity;
 use super::facts::CertificateFacts;
-use super::{Identity, cluster_of_authority};
+use crate::authority::cluster_of_authority;
 
 /// How the refusal of a token begins. The peer reads it, too.
-#[doc(hidden)]
 pub const TOKEN_SHOWN: &str = "shown: token ";
 
 /// The organizational unit of the certificates that a holder of a token issues to itself, and of no others.

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use cluster_types::sync::RwLock;
+use cluster_types::internal::sync::RwLock;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -13,6 +13,7 @@ use rustls::sign::CertifiedKey;
 use super::chains::{Chains, TlsRole};
 use super::expiry::Expiry;
 use super::{Credentials, Identity, Naming, ReloadError, Revocations};
+use crate::credentials::CredentialsInternals;
 use crate::input::Secret;
 
 /// The settings for one handshake.
@@ -56,6 +57,7 @@ pub struct Trust {
 }
 
 impl Trust {
+    /// Trusts the authorities of these credentials. Fails if one of them cannot be used.
     pub fn new(credentials: &Credentials) -> Result<Self, String> {
         let provider = Arc::clone(credentials.provider());
         let current = Snapshot {
@@ -70,14 +72,17 @@ impl Trust {
         Ok(Self { own: credentials.identity().clone(), provider, current: RwLock::new(Arc::new(current)) })
     }
 
+    /// What is trusted at this moment.
     pub fn current(&self) -> Arc<Snapshot> {
         Arc::clone(&self.current.read())
     }
 
+    /// The holder of the credentials.
     pub const fn own(&self) -> &Identity {
         &self.own
     }
 
+    /// The cryptography that checks signatures.
     pub const fn provider(&self) -> &Arc<CryptoProvider> {
         &self.provider
     }
@@ -107,6 +112,7 @@ impl Trust {
         Ok(())
     }
 
+    /// Replaces the revocations.
     pub fn revoke(&self, revoked: Arc<Revocations>) {
         let mut current = self.current.write();
         let chains = current.chains.with_revoked(&revoked);

@@ -71,6 +71,7 @@ impl Validity {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     const NOW: u64 = 1_795_000_000;

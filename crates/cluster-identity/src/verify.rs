@@ -66,6 +66,7 @@ impl Snapshot {
 }
 
 impl MemberVerifier {
+    /// Accepts the certificates that `trust` accepts at the time of each handshake.
     pub fn new(trust: Arc<Trust>) -> Self {
         let algorithms = trust.provider().signature_verification_algorithms;
         Self { trust, algorithms }

@@ -10,6 +10,8 @@
 
 mod acceptor;
 mod descriptors;
+#[doc(hidden)]
+pub mod internal;
 mod keepalive;
 #[cfg_attr(not(target_os = "linux"), path = "visitors/elsewhere.rs")]
 mod visitors;
@@ -27,8 +29,6 @@ use tokio::time::timeout;
 pub use acceptor::Acceptor;
 pub use visitors::{Magic, Visitors};
 pub use wire::Keys;
-#[doc(hidden)]
-pub use wire::check_set_up;
 
 use wire::ANSWER_LEN;
 

@@ -92,7 +92,6 @@ impl Keys {
 
 /// The check of the fuzzer and of its test. Returns whether the bytes begin with a question, or with the answer
 /// whose key is all 2.
-#[doc(hidden)]
 #[must_use]
 pub fn check_set_up(bytes: &[u8]) -> bool {
     let answer = [2; KEY_LEN];

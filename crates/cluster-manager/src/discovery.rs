@@ -23,8 +23,6 @@ use cluster_types::{Blame, Blamed};
 
 use crate::joining::join::{JoinSeed, SeedError};
 
-#[doc(hidden)]
-pub use crate::joining::lookups::Lookups;
 pub use crate::report::health::DiscoveryStatus;
 pub(crate) use context::SearchContext;
 #[cfg(feature = "dns")]
@@ -39,7 +37,8 @@ pub(crate) use search::Searches;
 ///
 /// ```
 /// use async_trait::async_trait;
-/// use cluster_manager::{Discovery, DiscoveryError, JoinSeed};
+/// use cluster_manager::discovery::{Discovery, DiscoveryError};
+/// use cluster_manager::JoinSeed;
 /// use std::sync::Mutex;
 ///
 /// // A list that another part of the program maintains: one machine per line, or an error.
@@ -124,7 +123,8 @@ impl Blamed for DiscoveryError {
 /// node lives.
 ///
 /// ```
-/// use cluster_manager::{Cluster, DiscoveryStatus, FixedDiscovery};
+/// use cluster_manager::discovery::{DiscoveryStatus, FixedDiscovery};
+/// use cluster_manager::Cluster;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

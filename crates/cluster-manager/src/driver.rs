@@ -21,10 +21,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_failure::GapRule;
-use cluster_gossip::swim::LeaveProgress;
-use cluster_gossip::{ForgetError, RequestToken, SharedNodeRegistry};
-use cluster_pool::{ConnectionPool, Link, PoolEvent, Resolver, Spawner};
+use cluster_failure::internal::GapRule;
+use cluster_gossip::{ForgetError, LeaveProgress, RequestToken, SharedNodeRegistry};
+use cluster_pool::internal::PoolInternals;
+use cluster_pool::link::Link;
+use cluster_pool::pool::PoolEvent;
+use cluster_pool::resolver::Resolver;
+use cluster_pool::{ConnectionPool, Spawner};
 use cluster_sites::planted;
 use cluster_types::{EventKind, Incarnation, Instant, Life, NodeId};
 use tokio::sync::{SetOnce, mpsc, oneshot};

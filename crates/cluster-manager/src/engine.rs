@@ -11,7 +11,6 @@ mod standing;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use leases::wire::check_lease_datagram;
 
 use std::collections::VecDeque;
@@ -19,7 +18,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_gossip::{BroadcastError, ForgetError, Output as SwimOutput, Swim, SwimConfig};
-use cluster_pool::DialTarget;
+use cluster_pool::pool::DialTarget;
 use cluster_types::{Claim, ClusterName, EventKind, Features, Instant, JoinFailure, Metadata, NodeId, Seed};
 
 pub use leases::{LEASES, LeaseSetup};
@@ -49,9 +48,9 @@ const OUTPUTS_KEPT: usize = 64;
 /// It does nothing by itself: its driver carries out the outputs and reports the results.
 ///
 /// ```
-/// use cluster_manager::Engine;
-/// use cluster_manager::engine::Output;
 /// use cluster_manager::gossip::SwimConfig;
+/// use cluster_manager::internal::engine::Output;
+/// use cluster_manager::internal::Engine;
 /// use cluster_manager::types::{Claim, Incarnation, Instant, Life, Metadata, Seed};
 /// use std::net::SocketAddr;
 ///

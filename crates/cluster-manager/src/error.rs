@@ -1,8 +1,10 @@
 //! Why a node did not start, did not join, or did not reach a member.
 
-use cluster_pool::{
-    BindError, CallError, Fate, HandlerError, PeerError, PkiError, Rejected, TypedError, display_chain,
-};
+use cluster_pool::identity::PkiError;
+use cluster_pool::identity::internal::display_chain;
+use cluster_pool::peer::{PeerError, Rejected};
+use cluster_pool::transport::BindError;
+use cluster_pool::{CallError, Fate, HandlerError, TypedError};
 use cluster_types::{Blame, Blamed, IdError, MetadataError, NodeId};
 
 use crate::config::InvalidConfig;
@@ -44,7 +46,7 @@ pub enum StartError {
     Metadata(#[from] MetadataError),
     /// The first keys exceed a limit.
     #[error(transparent)]
-    Keys(#[from] cluster_gossip::keys::KeyError),
+    Keys(#[from] cluster_gossip::member_keys::KeyError),
     /// The credentials are not a member's.
     #[error("{identity} is not a member's identity: a client cannot be a node")]
     NotANode {
@@ -115,8 +117,9 @@ impl Blamed for StartError {
 /// Some failures pass by themselves; others last until someone changes something:
 ///
 /// ```
+/// use cluster_manager::membership::{JoinReport, SeedFailure, SeedOutcome};
 /// use cluster_manager::types::JoinFailure;
-/// use cluster_manager::{Cluster, JoinError, JoinReport, SeedFailure, SeedOutcome};
+/// use cluster_manager::{Cluster, JoinError};
 ///
 /// fn may_pass(report: &JoinReport) -> bool {
 ///     report.seeds.iter().any(|(_seed, outcome)| match outcome {
@@ -171,7 +174,7 @@ pub enum MessageError {
     /// The text is not a valid name. Nothing was sent.
     #[error(transparent)]
     InvalidName(#[from] IdError),
-    /// The name is this node's own, and a [`Peer`](crate::Peer) was requested. Messages, requests and streams to the
+    /// The name is this node's own, and a [`Peer`](cluster_pool::Peer) was requested. Messages, requests and streams to the
     /// node itself work without one. Nothing was sent.
     #[error("the target is this node, which has no link to itself")]
     Myself,
@@ -195,7 +198,7 @@ pub enum MessageError {
     /// The request failed, or the peer could not be created.
     #[error(transparent)]
     Peer(#[from] PeerError),
-    /// A request of a [quorum call](crate::QuorumCaller) was cancelled after the call had returned. It may have been
+    /// A request of a [quorum call](crate::calls::QuorumCaller) was cancelled after the call had returned. It may have been
     /// handled.
     #[error(
         "the request to {node} was cancelled after its quorum call: that replica is too far behind, or this node has ended"

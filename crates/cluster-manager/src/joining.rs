@@ -1,6 +1,6 @@
 //! Getting into a cluster: seeds, the own address, which links to dial, and which peers to reject.
 
-pub mod address;
+pub(crate) mod address;
 pub(crate) mod address_search;
 pub(crate) mod clock_skew;
 pub(crate) mod first_join;

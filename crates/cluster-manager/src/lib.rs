@@ -6,102 +6,128 @@
 //!
 //! - [`Cluster`] is a running node. [`Cluster::from_token`] and [`Cluster::local`] return the [`ClusterBuilder`] that
 //!   starts one, and [`ClusterConfig`] has its settings.
-//! - [`Cluster::join`] or a [`Discovery`] finds the other members.
+//! - [`Cluster::join`] or a [`Discovery`](discovery::Discovery) finds the other members.
 //! - [`Cluster::ask`] sends a [`TypedRequest`], which the [`Router`] of the receiver answers.
 //! - [`Cluster::hold`] elects a leader, [`Keys`] gossips small values, and [`Placement`] assigns keys to members.
 //! - [`ConnectionManager`] is a client that is no member, and [`follow_members`] keeps its hosts up to date.
 //! - The crate `cluster-shards` builds on this one, and gives each shard of your state exactly one owner.
 //! - [`cluster::traits`] has a trait for each layer, for code that is tested with mocks.
+//! - Other items lie in a module named for their subject. Those of lower layers lie in [`pool`], [`gossip`] and [`types`].
 //! - [`prelude`] has the imports that most programs need.
 
 pub mod cluster;
 pub mod config;
 pub mod discovery;
 mod driver;
-#[doc(hidden)]
-pub mod engine;
+mod engine;
 mod error;
+#[doc(hidden)]
+pub mod internal;
 mod joining;
 mod machine;
 mod problem;
 mod report;
 mod services;
-#[doc(hidden)]
-pub mod sites;
+mod sites;
 mod start;
 mod state;
 
 // These paths are for users. Inside the crate, an import names the folder that an item lies in.
-#[doc(hidden)]
-pub use cluster::shutdown;
-pub use config::readiness;
-pub use joining::address;
-pub use machine::{host, lifelines, storage};
-#[doc(hidden)]
-pub use report::layers;
-pub use report::{explain, health, metrics};
-pub use services::keys;
-pub use state::state_file;
-
-#[doc(inline)]
-pub use cluster::{
-    Change, Cluster, ClusterBuilder, Events, LeaderWatch, MemberInfo, MemberService, NoQuorum, Observer, OtherOutcomes,
-    Outcomes, PLACE_KEY, QuorumCaller, QuorumReplies, Replies, View, ViewChanges, Watch, WeakCluster, follow_members,
-};
-#[doc(inline)]
-pub use config::{ClusterConfig, InvalidConfig, Profile};
-#[cfg(feature = "dns")]
-#[doc(inline)]
-pub use discovery::DnsDiscovery;
-#[doc(inline)]
-pub use discovery::{Discovery, DiscoveryError, DiscoveryStatus, FileDiscovery, FixedDiscovery};
-pub use driver::standing::Standing;
-#[doc(hidden)]
-pub use engine::Engine;
+pub use cluster::builder::ClusterBuilder;
+pub use cluster::handle::{Cluster, Events};
+pub use cluster::live::{Change, Watch};
+pub use cluster::members::MemberInfo;
+pub use cluster::observer::{Observer, follow_members};
+pub use cluster::weak::WeakCluster;
+pub use config::profile::Profile;
+pub use config::settings::ClusterConfig;
 pub use error::{JoinError, MessageError, StartError};
-#[doc(inline)]
-pub use explain::{ExplainError, Explanation, LinkReport};
-#[doc(inline)]
-pub use health::{Health, Quorum};
-#[doc(inline)]
-pub use host::{Host, WallClock};
-pub use joining::join::{JoinReport, JoinSeed, SeedError, SeedFailure, SeedOutcome};
-#[doc(inline)]
-pub use keys::{KeyEntry, KeyEvent, KeyObserver, KeyWatch, Keys};
-#[doc(inline)]
-pub use lifelines::{LifelineEnded, Lifelines};
-#[doc(inline)]
-pub use metrics::Metrics;
-pub use problem::{Problem, ProblemKind, ProblemSlot, Severity};
-#[doc(inline)]
-pub use readiness::Readiness;
-pub use services::leading::{LeadError, Leader, StopReason, Term};
-pub use services::placement::{Placement, PlacementId};
-pub use services::shards;
-pub use shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};
-#[doc(hidden)]
-pub use state_file::StateFile;
-#[doc(inline)]
-pub use storage::{Storage, SystemStorage};
+pub use joining::join::JoinSeed;
+pub use machine::host::Host;
+pub use report::{explain, metrics};
+pub use services::keys::{KeyEvent, Keys};
+pub use services::leading::{LeadError, Term};
+pub use services::placement::Placement;
 
-pub use cluster_gossip::keys::{KeyBatch, KeyChange, KeyError, MemberKeys};
-pub use cluster_gossip::views::{ViewChange, ViewId};
-pub use cluster_gossip::{BroadcastError, ForgetError, Grounds, MemberTable, Probing, SharedNodeRegistry, SwimStats};
-pub use cluster_lease::{RecoveryError, Roster, RosterError};
+pub use cluster_gossip::MemberTable;
+pub use cluster_gossip::member_keys::KeyError;
+pub use cluster_lease::Roster;
+pub use cluster_pool::client::Retry;
+pub use cluster_pool::identity::{Pki, Token, TokenSource};
+pub use cluster_pool::peer::{OrderKey, Priority, StreamOptions};
+pub use cluster_pool::router::ChannelTaken;
 pub use cluster_pool::{
-    Authority, Bytes, CallError, CallHalves, Channel, ChannelTaken, Compression, ConnectionConfig, ConnectionManager,
-    Context, Credentials, Encoding, Fate, HandlerError, HeaderError, Headers, ITEM_LEN_MAX, ItemReceiver, ItemSender,
-    LinkStream, Message, MessageHandler, OrderKey, Outcome, Peer, PeerConfig, PeerError, PeerReport, Pki, PkiError,
-    Priority, Receipt, Received, Reply, Request, RequestHandler, Resolver, Retry, RetryError, Router, RouterBuilder,
-    Stall, StallKind, StreamHandler, StreamOptions, StreamingCall, SystemResolver, Ticket, Token, TokenError,
-    TokenSource, Tokens, TraceParent, TypedError, TypedMessage, TypedRequest, message_fn, request_fn, stream_fn,
-    streaming_fn, typed_message_fn, typed_request_fn,
+    Authority, Bytes, CallError, Channel, ConnectionConfig, ConnectionManager, Context, Credentials, Encoding, Fate,
+    HandlerError, Headers, ItemReceiver, ItemSender, Message, Outcome, Received, Reply, Request, Router, StreamingCall,
+    Ticket, TypedMessage, TypedRequest, message_fn, request_fn, stream_fn, streaming_fn, typed_message_fn,
+    typed_request_fn,
 };
-pub use cluster_types::{
-    Accusation, Blame, Blamed, ClusterName, Delivery, Event, EventKind, Evidence, Facts, Feature, Features, Finding,
-    HealthFault, IdError, Incarnation, Instant, JoinFailure, Life, Member, Metadata, MetadataError, NodeId, State,
-    Subscription,
-};
+pub use cluster_types::{Delivery, Event, EventKind, Feature, Life, Metadata, NodeId, State, Subscription};
+
+/// Calls to many members, to a quorum of replicas, and through tower.
+pub mod calls {
+    pub use crate::cluster::asking::{Outcomes, Replies};
+    pub use crate::cluster::quorum::{NoQuorum, OtherOutcomes, QuorumCaller, QuorumReplies};
+    pub use crate::cluster::service::MemberService;
+}
+
+/// A node's health: whether it works, whether it is ready for work, and what is wrong if not.
+pub mod health {
+    pub use crate::problem::{Problem, ProblemKind, ProblemSlot, Severity};
+    pub use crate::report::health::{Health, Quorum};
+}
+
+/// What a [`Host`] gives a node: a wall clock, storage, lifelines and an address.
+pub mod host {
+    pub use crate::joining::address_search::AddressError;
+    #[cfg(feature = "mock")]
+    pub use crate::machine::clock::MockWallClock;
+    pub use crate::machine::clock::WallClock;
+    #[cfg(feature = "mock")]
+    pub use crate::machine::lifelines::MockLifelines;
+    pub use crate::machine::lifelines::{LifelineEnded, Lifelines};
+    #[cfg(feature = "mock")]
+    pub use crate::machine::storage::MockStorage;
+    pub use crate::machine::storage::{Storage, SystemStorage};
+}
+
+/// Member keys: each member writes its own through [`Keys`], and reads all of them from a local copy.
+pub mod keys {
+    pub use crate::services::keys::{ANNOUNCEMENTS, KeyEntry, KeyObserver, KeyStatus, KeyWatch};
+
+    pub use cluster_gossip::member_keys::{
+        KEY_LEN_MAX, KEY_OVERHEAD, KeyBatch, KeyChange, Lack, MEMBER_SIZE_MAX, MemberKeys, TOTAL_SIZE_MAX,
+        VALUE_LEN_MAX,
+    };
+}
+
+/// Who leads a name, and why a [`Term`] ends.
+pub mod leaders {
+    pub use crate::cluster::leaders::LeaderWatch;
+    pub use crate::services::leading::{Leader, StopReason};
+}
+
+/// Views of the membership, the outcome of a join, and this node's standing.
+pub mod membership {
+    pub use crate::cluster::membership::Membership;
+    pub use crate::cluster::views::{View, ViewChanges};
+    pub use crate::driver::standing::Standing;
+    pub use crate::joining::join::{JoinReport, SeedError, SeedFailure, SeedOutcome};
+    pub use crate::services::placement::PlacementId;
+
+    pub use cluster_gossip::{ViewChange, ViewId};
+}
+
+/// What a node reports about groups of shards. Applications serve and call them with the crate `cluster-shards`.
+pub mod shards {
+    pub use crate::services::leading::{DurableStats, ShardStats};
+    pub use crate::services::shards::{SHARDS_MAX, ShardGroup, ShardMember};
+}
+
+/// The phases of a [shutdown](crate::Cluster::shutdown), and its report.
+pub mod shutdown {
+    pub use crate::cluster::shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};
+}
 
 /// The imports most programs need: `use cluster_manager::prelude::*`.
 pub mod prelude {

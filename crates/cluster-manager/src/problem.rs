@@ -1,13 +1,13 @@
 //! A problem has a text for people, which may change, and a kind for programs, which does not.
 
-mod slot;
+pub(crate) mod slot;
 
 use std::fmt;
 
 pub(crate) use slot::Slots;
 pub use slot::{ProblemSlot, Severity};
 
-/// Something that is wrong with a node. [`Health::diagnose`](crate::Health::diagnose) lists them.
+/// Something that is wrong with a node. [`Health::diagnose`](crate::health::Health::diagnose) lists them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Problem {
@@ -16,8 +16,13 @@ pub struct Problem {
     /// What is wrong, and what to do.
     pub text: String,
     /// Whether the text may quote users' data, so that the admin interface shows it only to operators.
-    #[doc(hidden)]
-    pub is_private: bool,
+    pub(crate) is_private: bool,
+}
+
+/// Whether a problem's text may quote users' data.
+#[must_use]
+pub const fn is_private(problem: &Problem) -> bool {
+    problem.is_private
 }
 
 impl fmt::Display for Problem {

@@ -1,6 +1,6 @@
 //! What a node tells its operator: health, metrics and explanations.
 
 pub mod explain;
-pub mod health;
-pub mod layers;
+pub(crate) mod health;
+pub(crate) mod layers;
 pub mod metrics;

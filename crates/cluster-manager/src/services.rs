@@ -1,7 +1,7 @@
 //! What a node offers its application beside membership: peers, member keys, leaders and key placement.
 
-pub mod keys;
+pub(crate) mod keys;
 pub(crate) mod leading;
 pub(crate) mod peers;
 pub(crate) mod placement;
-pub mod shards;
+pub(crate) mod shards;

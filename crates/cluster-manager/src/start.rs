@@ -10,10 +10,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cluster_gossip::keys::KeyBatch;
+use cluster_gossip::member_keys::KeyBatch;
 use cluster_gossip::{MemberTable, SharedNodeRegistry};
-use cluster_pool::identity::{CredentialsSource, Renewal};
-use cluster_pool::{ConnectionPool, Credentials, QuicTransport, Role, Router, Spawner, StreamServer, Transport as _};
+use cluster_pool::identity::CredentialsSource;
+use cluster_pool::internal::{Renewal, RouterInternals};
+use cluster_pool::pool::StreamServer;
+use cluster_pool::{ConnectionPool, Credentials, QuicTransport, Role, Router, Spawner, Transport as _};
 use cluster_types::{Claim, ClusterName, Event, Seed, Subscription};
 use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;

@@ -2,5 +2,4 @@
 
 pub(crate) mod absentees;
 pub(crate) mod peer_cache;
-#[doc(hidden)]
-pub mod state_file;
+pub(crate) mod state_file;

@@ -9,8 +9,8 @@ use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::stream_fn;
 use cluster_manager::types::Seed;
 use cluster_manager::{Channel, Cluster, Message, NodeId, Outcome, Router, State, message_fn, request_fn};
-use cluster_testkit::net::{Bandwidth, Group, Latency};
-use cluster_testkit::{LinkModel, Simulation, TestNet};
+use cluster_testkit::net::{Bandwidth, Group, Latency, LinkModel};
+use cluster_testkit::{Simulation, TestNet};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep};
 
@@ -263,7 +263,7 @@ fn a_run_with_carriers_repeats() {
         let peer = &node.peers()[0];
         echoes(&cluster, peer, [MIB; 4].into_iter()).await;
         node.expose(cluster.peer(peer).unwrap().explain().path.unwrap().carried);
-        std::future::pending::<Result<(), cluster_testkit::simulation::BootError>>().await
+        std::future::pending::<Result<(), cluster_testkit::BootError>>().await
     });
     let simulation = simulation
         .then_quiet(5 * S)

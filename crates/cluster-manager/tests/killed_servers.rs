@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::pool::client::{AvoidReason, HostHealth, RetryError};
-use cluster_manager::pool::{Policy, Role};
+use cluster_manager::pool::Role;
+use cluster_manager::pool::client::{AvoidReason, HostHealth, Policy, RetryError};
 use cluster_manager::{
     CallError, Channel, Cluster, ClusterBuilder, ConnectionConfig, ConnectionManager, Credentials, Fate, NodeId, Pki,
     Profile, Retry, Router, StreamingCall, TypedRequest, follow_members,

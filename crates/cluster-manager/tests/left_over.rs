@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use cluster_manager::{Authority, Cluster, Delivery, FileDiscovery};
+use cluster_manager::discovery::FileDiscovery;
+use cluster_manager::{Authority, Cluster, Delivery};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(5);

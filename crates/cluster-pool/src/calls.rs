@@ -17,27 +17,22 @@
 // the state of their side: that of `caller` or of `serve`. `open` begins a call, and `attempts` repeats a client's.
 
 mod attempts;
+pub(crate) mod call;
 mod caller;
-mod error;
+pub(crate) mod error;
 mod frames;
-mod halves;
+pub(crate) mod halves;
 mod open;
-mod serve;
-pub mod traits;
+pub(crate) mod serve;
 mod unary;
 mod wakers;
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-use crate::message::Channel;
-use crate::message::encoding::Encoding;
-use crate::typed::bare_name_of;
+pub(crate) use call::StreamingCall;
 pub use caller::UntypedCall;
-pub use error::CallError;
-pub use halves::{ItemReceiver, ItemSender};
+pub(crate) use error::CallError;
+pub(crate) use halves::{ItemReceiver, ItemSender};
 pub use open::begin;
-pub use serve::{CallFn, streaming_fn};
+pub use serve::CallFn;
 
 /// The longest item, in bytes (4 MiB). This counts the encoded value and two bytes more, so a batch of 4 MiB of data is
 /// too long. Send anything longer as several items.
@@ -47,25 +42,6 @@ pub const ITEM_LEN_MAX: usize = 4 * 1024 * 1024;
 /// How many bytes of a call's items a client keeps, so that it can [retry](crate::ConnectionManager::open_call) the
 /// call (256 KiB). Each item counts a few bytes more than its encoded value.
 pub const RETRY_BUFFER_LEN: usize = 256 * 1024;
-
-/// A call in which both sides send items of these types, none or many.
-pub trait StreamingCall: Send + 'static {
-    /// The call's channel. No other call may use it.
-    const CHANNEL: Channel;
-    /// How the items of both sides are encoded. With [`Encoding::MessagePack`], their types can gain and lose fields.
-    const ENCODING: Encoding = Encoding::Postcard;
-    /// An item that the caller sends.
-    type Request: Serialize + DeserializeOwned + Send + 'static;
-    /// An item that the handler sends.
-    type Reply: Serialize + DeserializeOwned + Send + 'static;
-
-    /// The name that both sides use for the call; see [`TypedMessage::name`](crate::TypedMessage::name). Each item is
-    /// prefixed with two bytes derived from it.
-    #[must_use]
-    fn name() -> &'static str {
-        bare_name_of::<Self>()
-    }
-}
 
 /// The caller's two halves of a call.
 pub type CallHalves<C> = (ItemSender<<C as StreamingCall>::Request>, ItemReceiver<<C as StreamingCall>::Reply>);

@@ -24,19 +24,21 @@
 // the client's start. Deadlines and sleeps use tokio's `Instant`.
 
 mod attempts;
-mod config;
-mod connection;
+pub(crate) mod config;
+pub(crate) mod connection;
 mod driver;
 mod error;
 mod further_links;
+pub(crate) mod handle;
 mod health;
+pub(crate) mod internal;
 mod lifeline;
 mod need;
 mod options;
 mod outlier;
 mod report;
 mod retry;
-mod retry_budget;
+pub(crate) mod retry_budget;
 mod table;
 
 use std::borrow::Cow;
@@ -47,35 +49,32 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster_identity::{Credentials, CredentialsSource, Role};
-use cluster_transport::quic::{QuicConfig, QuicTransport};
-use cluster_transport::spawn::{RuntimeSpawner, Spawner};
-use cluster_transport::transport::Transport;
-use cluster_types::sync::Mutex;
+use cluster_transport::{QuicConfig, QuicTransport, RuntimeSpawner, Spawner, Transport};
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Incarnation, Life, NodeId, Seed};
 use futures_util::stream::{Stream, StreamExt};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
-pub use config::{ConnectionConfig, Policy};
-#[doc(hidden)]
-pub use connection::late_outcome::LateOutcome;
-pub use connection::{ManagedConnection, TrackedCall};
+pub(crate) use config::ConnectionConfig;
+pub use config::Policy;
+pub(crate) use connection::ManagedConnection;
+pub use connection::TrackedCall;
+pub(crate) use connection::late_outcome::LateOutcome;
 pub use error::{ClientError, HostFailure, RetryError};
 pub use health::CallOutcome;
 pub use report::{AvoidReason, ClientMetrics, HostHealth};
 pub use retry::{MaybeUnsent, Retry};
-pub use retry_budget::RetryBudget;
 pub use table::MemberHost;
 
-use crate::message::{Channel, Request};
-use crate::peer::{PeerError, Reply};
+use crate::message::Channel;
 use crate::pool::renewal::Renewal;
 use crate::pool::{ConnectionPool, NoStreams, PoolStats, Serving};
 use crate::resolver::{Resolver, SystemResolver};
-use crate::sync::deadline::after;
 use crate::wire::hello::Hello;
 pub(crate) use attempts::Attempts;
 use driver::{Driver, sleep_until_some};
+pub(crate) use handle::ConnectionManager;
 pub(crate) use need::Need;
 use options::CallOptions;
 use retry_budget::RetryAccount;
@@ -108,66 +107,6 @@ struct Inner {
     /// The task that reads the credentials again, if they come from a source. It ends when this is dropped.
     renewal: OnceLock<Renewal>,
 }
-
-/// A client's connections. Cheap to clone; clones share everything. [`preferring`](Self::preferring) and
-/// [`with_deadline`](Self::with_deadline) return clones with other options for their calls.
-///
-/// ```no_run
-/// # async fn example(credentials: cluster_pool::Credentials) -> Result<(), Box<dyn std::error::Error>> {
-/// use cluster_pool::{Channel, ConnectionConfig, ConnectionManager, Retry, RetryBudget};
-/// use std::time::Duration;
-///
-/// let config = ConnectionConfig::new(["db-1.example:7946", "db-2.example:7946"])
-///     .with_deadline(Duration::from_secs(5))
-///     .with_retry_budget(RetryBudget::default());
-/// let manager = ConnectionManager::start(&credentials, config).await?;
-/// let reply = manager
-///     .execute_with_retry(Retry::WhenUnsent, |connection| async move {
-///         connection.request(Channel(1), "get answer", Duration::from_secs(2)).await
-///     })
-///     .await?;
-/// # Ok(()) }
-/// ```
-///
-/// # Choosing a host
-/// A *host* is one address, and all calls to it share one connection. Each call narrows the hosts in these steps, and
-/// skips a step that would leave none. The [`Policy`] chooses among the rest.
-///
-/// 1. It keeps the hosts that are not avoided for a failure. If all are avoided, all share the load.
-/// 2. It prefers followed members, then configured addresses that lead to one, and then departed members. Once a list
-///    has arrived, it leaves out the hosts that no list has admitted.
-/// 3. It keeps the hosts that it has not tried. On the second and later retries, and on the last one, it prefers such a
-///    host even if that is avoided.
-/// 4. It keeps the hosts that do not look stuck. A host with five unanswered calls and 250 ms of silence gets one call
-///    a second. A preferred node may be silent for that much longer than its last successful call took.
-/// 5. It prefers the node that [`preferring`](Self::preferring) or
-///    [`get_connection_preferring`](Self::get_connection_preferring) names, and then hosts whose node is unknown.
-/// 6. It keeps the hosts whose connection has room for another stream. `ask` needs none, and skips this step.
-/// 7. It keeps the hosts that are not avoided for failing a clearly larger share of their calls than others do.
-///
-/// A new member is dialled at once. Calls start all other dials and look-ups, and these go on if the caller gives up. A
-/// host whose dial has failed is dialled again with a back-off, while calls go elsewhere. With no usable host, calls
-/// wait for one shared dial of each.
-///
-/// # Avoided hosts
-/// [`AvoidReason`] lists why a host is avoided. A successful trial call restores the host. So does a new process at its
-/// address, unless the application has marked the host. The caller's mistakes and the client's own limits never count
-/// against a host. A stream counts only if it is from [`open_call`](Self::open_call), through
-/// [`ManagedConnection::track`], or inside [`execute_with_retry`](Self::execute_with_retry).
-///
-/// A host that fails only some calls, such as its writes, is compared with the others. It takes eight or more errors or
-/// timeouts to avoid it, and errors that are as frequent on the other hosts do not. The time doubles as for other
-/// failures, but only three times. Afterwards the host gets one call at a time until it has served 32. Calls that
-/// prefer its node still go to it, and do not count in the comparison. It also gets calls while they queue up at the
-/// others, that is, while over twice as many are open as when it was first avoided.
-///
-/// If calls that prefer a node go to other hosts, and three in a row fail there, the node is tried again at once. That
-/// holds if it only looks stuck or is avoided for errors.
-///
-/// In [`hosts`](Self::hosts), a configured host keeps its text, such as `a:7946`. Use the field `node` to find a server
-/// by its name.
-#[derive(Debug, Clone)]
-pub struct ConnectionManager(Handle);
 
 #[derive(Debug, Clone)]
 struct Handle {
@@ -301,45 +240,6 @@ impl ConnectionManager {
         self.0.inner.connect(Some(node), &[], Need::Stream, self.0.deadline()).await
     }
 
-    /// A connection for an observer, which may lead to a member that gets no calls. The nodes in `passed_over` come last,
-    /// and the more often one is named, the later.
-    ///
-    /// # Errors
-    /// As for [`get_connection`](Self::get_connection).
-    #[doc(hidden)]
-    pub async fn get_connection_to_observe(&self, passed_over: &[NodeId]) -> Result<ManagedConnection, ClientError> {
-        self.0.check_has_time()?;
-        let tried = self.0.inner.driver.update(|table, _| table.hosts_of(passed_over));
-        self.0.inner.connect(self.0.options.preferred.as_ref(), &tried, Need::Observation, self.0.deadline()).await
-    }
-
-    /// Sends a request to this node and to no other, even if the node is avoided. It is not retried.
-    ///
-    /// # Errors
-    /// No host of the client leads to the node, or the request fails.
-    #[doc(hidden)]
-    pub async fn call_node(&self, node: &NodeId, mut request: Request) -> Result<Reply, PeerError> {
-        let timeout = request.timeout;
-        let deadline = after(Instant::now(), timeout);
-        let connection = self.0.inner.connect(Some(node), &[], Need::Node, Some(deadline)).await.map_err(|error| {
-            let last = match error {
-                ClientError::AllFailed { failures } if failures.is_empty() => {
-                    "it is not among the client's hosts".into()
-                }
-                other => other.to_string(),
-            };
-            PeerError::NotConnected { node: node.clone(), timeout, last }
-        })?;
-        request.timeout = deadline.saturating_duration_since(Instant::now());
-        connection.call(request).await
-    }
-
-    /// Waits until no dial is running.
-    #[doc(hidden)]
-    pub async fn dials_ended(&self) {
-        self.0.inner.driver.dials_ended().await;
-    }
-
     /// Takes the hosts from a stream, each item of which lists all servers that calls should go to. `cluster-manager`
     /// builds on this to follow a cluster's members. `source` gets a handle that does not keep the client open, and the
     /// stream is read until the client is closed or dropped. If it ends or panics, its last list stays.
@@ -412,24 +312,6 @@ impl ConnectionManager {
             .inspect_err(|_| self.0.inner.account.lock().metrics.failed += 1)
     }
 
-    /// Like [`execute_with_retry`](Self::execute_with_retry) with [`Retry::WhenUnsent`], for an operation that may last
-    /// for hours, such as an upload. The deadline limits connecting and retrying, but does not cancel an attempt. The
-    /// operation owns its connection, and [tracks](ManagedConnection::track) its call itself.
-    ///
-    /// # Errors
-    /// The last failure, and the number of attempts.
-    #[doc(hidden)]
-    pub async fn execute_stream<T, E: MaybeUnsent, D: Future<Output = Result<T, E>>>(
-        &self,
-        may_retry: bool,
-        operation: impl FnMut(ManagedConnection) -> D,
-    ) -> Result<T, RetryError<E>> {
-        Attempts::new(Cow::Borrowed(&self.0), Retry::WhenUnsent, Need::Stream)
-            .run_stream(may_retry, operation)
-            .await
-            .inspect_err(|_| self.0.inner.account.lock().metrics.failed += 1)
-    }
-
     /// The attempts of a streaming call, which ends at `ends`.
     pub(crate) fn attempts_of_call(&self, channel: Channel, retry: Retry, ends: Option<Instant>) -> Attempts<'static> {
         Attempts::new(Cow::Owned(self.0.clone()), retry, Need::Call(channel)).until(ends)
@@ -445,13 +327,6 @@ impl ConnectionManager {
     #[must_use]
     pub fn metrics(&self) -> ClientMetrics {
         self.0.inner.account.lock().metrics
-    }
-
-    /// Runs the client's tasks.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn spawner(&self) -> &Arc<dyn Spawner> {
-        &self.0.inner.driver.spawner
     }
 
     /// Statistics of the connections.

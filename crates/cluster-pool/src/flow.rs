@@ -30,8 +30,7 @@ pub(crate) mod client_hold;
 pub(crate) mod finisher;
 pub(crate) mod handler_lock;
 pub(crate) mod key_order;
-#[doc(hidden)]
-pub mod limiter;
+pub(crate) mod limiter;
 pub(crate) mod read_budget;
 pub(crate) mod reply_backlog;
 pub(crate) mod stalls;

@@ -6,9 +6,8 @@
 //! *hello* is the first message on a link, and *facts* are the features that it lists for its node.
 
 use bytes::{Bytes, BytesMut};
-pub use cluster_identity::fuzzing::files;
 use cluster_types::Facts;
-use cluster_types::envelope::HEADER_LEN;
+use cluster_types::internal::envelope::HEADER_LEN;
 
 use crate::flow::read_budget::MESSAGE_LEN_MAX;
 use crate::message::compression;

@@ -32,7 +32,7 @@
 //!
 //! Every accepted message must be settled exactly once, or its sender waits for the outcome in vain.
 
-pub mod context;
+pub(crate) mod context;
 pub(crate) mod delivery_log;
 pub(crate) mod inbox;
 pub(crate) mod panics;

@@ -4,22 +4,23 @@
 //!
 //! ## Entry points
 //!
-//! - [`ConnectionPool`] dials, accepts and shares [`Link`]s over a [`Transport`] such as [`QuicTransport`].
+//! - [`ConnectionPool`] dials, accepts and shares [`Link`](link::Link)s over a [`Transport`] such as [`QuicTransport`].
 //!   [`ConnectionPool::bind`] starts a server.
-//! - A [`Peer`] sends [`Message`]s and [`Request`]s to one node across reconnects, while its [`PeerDriver`] runs.
+//! - A [`Peer`] sends [`Message`]s and [`Request`]s to one node across reconnects, while its [`PeerDriver`](peer::PeerDriver) runs.
 //! - A [`Router`] passes what arrives to handlers. [`TypedMessage`], [`TypedRequest`] and [`StreamingCall`] give a
 //!   [`Channel`] its types.
 //! - [`ConnectionManager`] connects a client that is not a member.
-//! - [`calls::traits`] has the pool, peers and clients as traits, for code that is tested with mocks.
+//! - [`traits`] has the pool, peers and clients as traits, for code that is tested with mocks.
 
 // `docs/dev/code-map.md` lists the layers, and `docs/dev/links.md` defines the terms of the comments.
 
 pub mod calls;
 pub mod client;
 mod flow;
-#[doc(hidden)]
-pub mod fuzzing;
+mod fuzzing;
 mod handler;
+#[doc(hidden)]
+pub mod internal;
 pub mod link;
 mod message;
 pub mod peer;
@@ -27,86 +28,52 @@ pub mod pool;
 pub mod resolver;
 pub mod router;
 pub mod service;
-#[doc(hidden)]
-pub mod sites;
+mod sites;
 mod sync;
-pub mod typed;
+pub mod traits;
+mod typed;
 mod wire;
 
 // These paths are for users. Inside the crate, an import names the folder that an item lies in.
-pub use handler::context;
-pub use message::{StreamOptions, encoding};
-pub use wire::{frame, hello};
-#[doc(hidden)]
-pub use {flow::limiter, sync::any_executor};
+pub use calls::call::StreamingCall;
+pub use calls::error::CallError;
+pub use calls::halves::{ItemReceiver, ItemSender};
+pub use calls::serve::streaming_fn;
+pub use client::config::ConnectionConfig;
+pub use client::connection::ManagedConnection;
+pub use client::handle::ConnectionManager;
+pub use client::retry_budget::RetryBudget;
+pub use handler::context::Context;
+pub use handler::traits::{HandlerError, message_fn, request_fn, stream_fn};
+pub use message::encoding::Encoding;
+#[cfg(feature = "protobuf")]
+pub use message::encoding::Protobuf;
+pub use message::{Channel, Headers, Message, Outcome, Received, Request, Ticket};
+pub use peer::config::PeerConfig;
+pub use peer::error::Fate;
+pub use peer::handle::Peer;
+pub use peer::requests::exchange::Reply;
+pub use peer::to_self::Own;
+pub use pool::config::PoolConfig;
+pub use pool::event::Serving;
+pub use pool::handle::ConnectionPool;
+pub use router::handle::Router;
+pub use typed::{TypedError, TypedMessage, TypedRequest, typed_message_fn, typed_request_fn};
+pub use wire::frame;
+pub use wire::hello::Hello;
 
 pub use bytes::Bytes;
-pub use cluster_failure as failure;
-#[doc(hidden)]
-pub use cluster_identity::{display_chain, input};
-pub use cluster_transport::{quic, spawn, transport};
-pub use cluster_types as types;
+pub use cluster_identity::{Authority, Credentials, Role};
+pub use cluster_transport::{QuicConfig, QuicTransport, Spawner, Transport};
 
-/// Who a node is: all of `cluster-identity`, and the task that renews credentials.
-pub mod identity {
+/// The hello with which a link begins: who is admitted, and why a link is refused.
+pub mod hello {
     #[cfg(feature = "mock")]
-    pub use cluster_identity::MockCredentialsSource;
-    pub use cluster_identity::{
-        Authority, CertificateFacts, CertificateReport, CertificateStanding, CredentialFiles, Credentials,
-        CredentialsError, CredentialsSource, EncodingError, Fingerprint, Identity, IdentityError, Naming, NamingError,
-        NodeSecret, Pki, PkiError, ReloadError, Revocations, RevocationsError, Role, Signature, SignatureCheck,
-        Signatures, Token, TokenError, TokenSource, Tokens, Validity, default_provider,
-    };
-    #[doc(hidden)]
-    pub use cluster_identity::{cluster_of_authority, sha256, words};
-
-    pub use crate::pool::renewal::{CredentialsUser, Renewal, RenewalError, RenewalStatus};
+    pub use crate::wire::hello::MockAdmission;
+    pub use crate::wire::hello::{Admission, AdmitAll, ConnectionLimit, HelloError, Refusal};
 }
 
-#[doc(inline)]
-pub use calls::{CallError, CallHalves, ITEM_LEN_MAX, ItemReceiver, ItemSender, StreamingCall, streaming_fn};
-#[doc(inline)]
-pub use client::{
-    ClientError, ConnectionConfig, ConnectionManager, ManagedConnection, Policy, Retry, RetryBudget, RetryError,
+/// The crates below, re-exported as a whole: their types appear in settings, errors and reports.
+pub use {
+    cluster_failure as failure, cluster_identity as identity, cluster_transport as transport, cluster_types as types,
 };
-#[doc(inline)]
-pub use context::Context;
-#[doc(inline)]
-pub use encoding::Encoding;
-pub use flow::read_budget::{MESSAGE_LEN_MAX, ReadLimits};
-#[doc(inline)]
-pub use hello::{Admission, AdmitAll, ConnectionLimit, Hello, HelloError, Refusal};
-pub use identity::{
-    Authority, Credentials, Fingerprint, Identity, IdentityError, NodeSecret, Pki, PkiError, ReloadError, Revocations,
-    Role, Token, TokenError, TokenSource, Tokens,
-};
-#[doc(inline)]
-pub use link::{Link, LinkStream, RequestError};
-#[doc(inline)]
-pub use peer::to_self::Own;
-#[doc(inline)]
-pub use peer::{
-    Channel, Compression, Fate, HeaderError, Headers, Message, OrderKey, Outcome, Overflow, OwnedPeer, Peer,
-    PeerConfig, PeerDriver, PeerError, PeerEvent, PeerEvents, PeerMetrics, PeerReport, PeerState, Priority, Receipt,
-    Received, Rejected, Reply, Request, Ticket, TraceParent, TraceParentError,
-};
-#[doc(inline)]
-pub use pool::{
-    ConnectionPool, DialError, DialTarget, InboundRequest, Lease, NoStreams, PeerStats, PoolConfig, PoolError,
-    PoolEvent, PoolStats, Serving, StreamServer, TooOldPeers, WeakPool,
-};
-pub use quic::{BindError, Congestion, OverTcp, QuicConfig, QuicTransport};
-#[doc(inline)]
-pub use resolver::{Resolver, SystemResolver};
-#[doc(inline)]
-pub use router::{
-    ChannelTaken, Handled, HandlerError, MessageHandler, RequestHandler, Router, RouterBuilder, Stall, StallKind,
-    StreamHandler, message_fn, request_fn, stream_fn,
-};
-pub use spawn::{RuntimeSpawner, SpannedSpawner, Spawner, Task};
-pub use transport::{
-    CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, Incoming, LinkClass, PathStats, Side,
-    Silence, StreamPriority, Transport, Way,
-};
-#[doc(inline)]
-pub use typed::{TypedError, TypedMessage, TypedRequest, typed_message_fn, typed_request_fn};

@@ -47,8 +47,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_identity::{Fingerprint, Identity};
-use cluster_transport::transport::{CloseCode, Connection, ConnectionError, LinkClass, PathStats, Way};
-use cluster_types::sync::Mutex;
+use cluster_transport::{CloseCode, Connection, ConnectionError, LinkClass, PathStats, Way};
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Life, NodeId};
 use tokio::sync::Notify;
 use tokio::time::Instant;

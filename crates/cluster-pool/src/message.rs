@@ -8,14 +8,14 @@
 #![deny(clippy::cast_possible_truncation)]
 
 pub(crate) mod compression;
-pub mod encoding;
+pub(crate) mod encoding;
 mod headers;
 mod order_key;
 mod outcome;
 mod priority;
-mod request;
+pub(crate) mod request;
 pub(crate) mod spans;
-mod stream_options;
+pub(crate) mod stream_options;
 mod trace_context;
 
 use std::fmt;

@@ -37,16 +37,17 @@
 // - `ended` wakes its present waiters whenever messages get their outcomes. `queued` is for the driver's watchdog.
 
 mod admission;
-mod config;
-mod driver;
-mod error;
+pub(crate) mod config;
+pub(crate) mod driver;
+pub(crate) mod error;
+pub(crate) mod handle;
 mod lifecycle;
 mod metrics;
 mod owned;
 mod queue;
 mod report;
 pub(crate) mod requests;
-mod send;
+pub(crate) mod send;
 mod shared;
 pub(crate) mod to_self;
 
@@ -56,32 +57,36 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use cluster_sites::planted;
-use cluster_transport::transport::{CloseCode, LinkClass};
-use cluster_types::sync::Mutex;
+use cluster_transport::{CloseCode, LinkClass};
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Life, NodeId, Seed};
 use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant;
 
+pub(crate) use crate::message::Received;
 pub use crate::message::{
-    Channel, Compression, HEADERS_LEN_MAX, HeaderError, Headers, Message, NotSent, OrderKey, Outcome, Priority,
-    Receipt, Received, Request, Ticket, TraceParent, TraceParentError, Unknown,
+    Compression, HeaderError, NotSent, OrderKey, Priority, Receipt, TraceParent, TraceParentError, Unknown,
 };
-pub use config::{PeerConfig, PeerConfigError};
+pub(crate) use config::PeerConfig;
+pub use config::PeerConfigError;
 pub use driver::PeerDriver;
-pub use error::{Fate, PeerError, RejectReason, Rejected};
+pub(crate) use error::Fate;
+pub use error::{PeerError, RejectReason, Rejected};
 pub use lifecycle::{PeerEvent, PeerState};
 pub use metrics::{Latencies, PeerMetrics};
 pub use owned::OwnedPeer;
 pub use queue::Overflow;
 pub use report::PeerReport;
-pub use requests::exchange::Reply;
+pub(crate) use requests::exchange::Reply;
 
 use crate::flow::key_order::KeyOrder;
 use crate::link::Link;
+pub use crate::message::StreamOptions;
 use crate::pool::ConnectionPool;
 use crate::router::Router;
 use crate::sync::latest::Latest;
 use admission::Admission;
+pub(crate) use handle::Peer;
 use lifecycle::Lifecycle;
 use queue::SendQueue;
 use queue::flows::Flows;
@@ -99,28 +104,6 @@ impl Drop for Handle {
         self.0.close();
     }
 }
-
-/// One other node. Cheap to clone; clones are the same peer. It is closed when the last one is dropped or its
-/// [owner](OwnedPeer) closes it.
-///
-/// ```no_run
-/// # async fn example(pool: cluster_pool::ConnectionPool) -> Result<(), Box<dyn std::error::Error>> {
-/// use cluster_pool::{Channel, Message, Overflow, OwnedPeer, Peer, PeerConfig, PeerDriver, Priority, Router};
-///
-/// // Old readings make room for new ones.
-/// let config = PeerConfig::standalone().with_overflow(Overflow::DropOldest);
-/// let addr = std::net::SocketAddr::from(([10, 0, 0, 2], 7946));
-/// let (peer, driver): (OwnedPeer, PeerDriver) = Peer::new(&pool, &Router::new(), "b".parse()?, addr, config)?;
-/// let mut tasks = tokio::task::JoinSet::new();
-/// tasks.spawn(driver.drive());
-///
-/// let reading = Message::new(Channel(1), "21.5").with_priority(Priority::Low);
-/// println!("the reading was {}", peer.send(reading).await?.await);
-/// # Ok(())
-/// # }
-/// ```
-#[derive(Clone)]
-pub struct Peer(Arc<Handle>);
 
 impl fmt::Debug for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -284,14 +267,6 @@ impl Peer {
         }
     }
 
-    /// Notes whether the application has this peer, and so could call `receive`. If not, and the router has handlers
-    /// for messages, the messages in the inbox wait only a second for a first `receive`. After a call with `true`,
-    /// further calls change nothing.
-    #[doc(hidden)]
-    pub fn set_claimed(&self, is_claimed: bool) {
-        self.shared().inbox.set_claimed(is_claimed);
-    }
-
     /// Waits until every queued message has an outcome, including any that are queued in the meantime.
     ///
     /// # Cancel safety
@@ -377,7 +352,8 @@ fn check_addr(node: &NodeId, addr: SocketAddr) -> Result<(), PeerError> {
 /// A peer's events, in order.
 ///
 /// ```no_run
-/// use cluster_pool::{Peer, PeerEvent, PeerEvents, PeerState};
+/// use cluster_pool::peer::{PeerEvent, PeerEvents, PeerState};
+/// use cluster_pool::Peer;
 ///
 /// async fn report(peer: &Peer) {
 ///     let mut events: PeerEvents = peer.events();

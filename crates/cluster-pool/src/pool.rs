@@ -21,10 +21,12 @@ mod bind;
 mod checkout;
 mod client_lifelines;
 mod close;
-mod config;
+pub(crate) mod config;
 mod error;
-mod event;
+pub(crate) mod event;
+pub(crate) mod handle;
 mod happy_eyeballs;
+pub(crate) mod internal;
 mod lease;
 mod limit_counters;
 mod owner;
@@ -43,20 +45,19 @@ use std::time::Duration;
 
 use cluster_identity::{Credentials, ReloadError, Revocations};
 use cluster_sites::planted;
-use cluster_transport::spawn::{FallbackSpawner, RuntimeSpawner, Spawner};
-use cluster_transport::transport::{CloseCode, LinkClass, Transport};
-use cluster_types::sync::RwLock;
+use cluster_transport::internal::FallbackSpawner;
+use cluster_transport::{CloseCode, LinkClass, RuntimeSpawner, Spawner, Transport};
+use cluster_types::internal::sync::RwLock;
 use cluster_types::{Life, NodeId};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_util::task::TaskTracker;
 
-pub use config::PoolConfig;
+pub(crate) use config::PoolConfig;
 pub use error::{DialError, PoolError};
-#[doc(hidden)]
-pub use event::ClientLifelines;
 #[cfg(feature = "mock")]
 pub use event::MockStreamServer;
-pub use event::{DialTarget, InboundRequest, NoStreams, PoolEvent, Serving, StreamServer};
+pub(crate) use event::Serving;
+pub use event::{DialTarget, InboundRequest, NoStreams, PoolEvent, StreamServer};
 pub use lease::Lease;
 pub use limit_counters::LimitsReached;
 pub use stats::{PeerStats, PoolStats};
@@ -68,10 +69,12 @@ use crate::link::Link;
 use crate::sync::latest::Latest;
 use crate::sync::rate_limited_log::RateLimitedLog;
 use crate::wire::hello::{Hello, read_hello};
+pub(crate) use handle::ConnectionPool;
 use happy_eyeballs::SecondAddresses;
 use limit_counters::{Limit, LimitCounters};
 use owner::{Owned, Owner};
 use renewal::CredentialsUser;
+pub use renewal::{RenewalError, RenewalStatus};
 use shared::Shared;
 use shutdown::Shutdown;
 use stats::Counters;
@@ -84,13 +87,7 @@ use tasks::abandoned::BesideLinks;
 use tasks::{accept, certificates, dial, maintenance};
 use too_old::TooOldLog;
 
-/// Links to the members of a cluster. Cheap to clone; clones share everything.
-///
-/// Dropping the last clone ends its links and frees its address at once. [`close`](Self::close) finishes work first.
-#[derive(Debug, Clone)]
-pub struct ConnectionPool(Owned);
-
-/// A weak reference, for objects that the pool itself holds, such as an [`Admission`](crate::Admission).
+/// A weak reference, for objects that the pool itself holds, such as an [`Admission`](crate::hello::Admission).
 #[derive(Debug, Clone)]
 pub struct WeakPool(Weak<Owner>);
 
@@ -285,13 +282,6 @@ impl ConnectionPool {
         self.links_of(node, life).iter().for_each(|link| link.close(CloseCode::DECLARED_FAILED));
     }
 
-    /// Frees what is kept about members that have been reaped. Their counts stay in the totals.
-    #[doc(hidden)]
-    pub fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool) {
-        self.0.counters.forget(&is_reaped);
-        self.0.addresses.forget(&is_reaped);
-    }
-
     /// The data, private and bulk links to one life of a member.
     fn links_of(&self, node: &NodeId, life: Life) -> Vec<Link> {
         if planted!(KeepsLinkToDeadLife) {
@@ -374,20 +364,6 @@ impl ConnectionPool {
     #[must_use]
     pub fn too_old_peers(&self) -> TooOldPeers {
         self.0.too_old.peers()
-    }
-
-    /// Whether a peer has refused this node's certificate since the last call.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn take_certificate_refused(&self) -> bool {
-        self.0.was_certificate_refused.swap(false, Ordering::Relaxed)
-    }
-
-    /// How many streams may have lost finished data when their links ended.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn cut_streams(&self) -> u64 {
-        self.0.cut_streams.load(Ordering::Relaxed)
     }
 
     /// Asks which node is at an address: connects, reads the hello and disconnects. `None` if no node of this cluster

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 /// Resolves names to their current addresses.
 ///
 /// ```
-/// use cluster_pool::{Resolver, SystemResolver};
+/// use cluster_pool::resolver::{Resolver, SystemResolver};
 /// use std::collections::HashMap;
 /// use std::net::SocketAddr;
 ///

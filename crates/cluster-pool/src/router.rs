@@ -70,9 +70,11 @@
 
 mod admission;
 mod builder;
-mod clients;
+pub(crate) mod clients;
 mod decompression;
 mod dispatch;
+pub(crate) mod handle;
+pub(crate) mod internal;
 mod keyed_lane;
 mod lane_order;
 mod lane_stream;
@@ -85,7 +87,7 @@ mod request_stream;
 mod requests;
 mod stats;
 mod streams;
-mod table;
+pub(crate) mod table;
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -95,27 +97,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::spawn::Spawner;
-use cluster_transport::transport::CloseCode;
-use cluster_types::sync::Mutex;
-use cluster_types::{Life, NodeId};
+use cluster_transport::{CloseCode, Spawner};
+use cluster_types::NodeId;
+use cluster_types::internal::sync::Mutex;
 use dashmap::DashMap;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::flow::activity::Activity;
-#[doc(hidden)]
-pub use crate::flow::client_hold::ClientHold;
 use crate::flow::limiter::Limiter;
 use crate::flow::read_budget::ReadBudget;
-use crate::handler::context::{Context, Origin, Owner, Work};
+use crate::handler::context::{Context, Origin, Work};
 use crate::handler::inbox::Inbox;
 use crate::handler::panics;
 use crate::handler::placement::Placement;
 use crate::handler::spawned::Spawned;
-pub use crate::handler::traits::{
-    Handled, HandlerError, MessageHandler, RequestHandler, StreamHandler, message_fn, request_fn, stream_fn,
-};
+pub(crate) use crate::handler::traits::HandlerError;
+pub use crate::handler::traits::{Handled, MessageHandler, RequestHandler, StreamHandler};
 #[cfg(feature = "mock")]
 pub use crate::handler::traits::{MockMessageHandler, MockRequestHandler, MockStreamHandler};
 use crate::link::{Link, LinkStream};
@@ -124,14 +122,15 @@ use crate::sync::deadline::after;
 use crate::sync::rate_limited_log::RateLimitedLog;
 use crate::wire;
 pub use builder::RouterBuilder;
-#[doc(hidden)]
-pub use clients::RefusedClient;
 use memory::Memory;
 pub(crate) use requests::{Answer, Intake};
+pub(crate) use table::ADMIN_HEADER;
+pub use table::ChannelTaken;
 use table::Handlers;
-pub use table::{ADMIN_HEADER, ChannelTaken};
 
+pub use crate::flow::read_budget::{MESSAGE_LEN_MAX, ReadLimits};
 pub use crate::flow::stalls::{Stall, StallKind};
+pub(crate) use handle::Router;
 pub use stats::RouterStats;
 use stats::{Counters, add};
 
@@ -192,93 +191,6 @@ struct Table {
     counters: Counters,
 }
 
-/// Serves what peers send. Cheap to clone; clones are the same router.
-///
-/// Only members reach a handler, until its channel is [opened to clients](Router::open_to_clients).
-///
-/// # Where handlers run
-/// Handlers run on the runtime of the links, which is yours unless you set `[links] threads`. One sender's requests
-/// use all its threads. A running handler never waits for another's reply to be written.
-///
-/// Concurrency limits apply only before a handler starts, so they cannot deadlock it. For example, it may await while
-/// it holds a connection for which others wait in `block_in_place`. Handlers that block must mind three things:
-///
-/// - **Starts are limited** on a channel whose handlers block or compute for 2 ms or more without yielding. With N
-///   worker threads, at most N + 1 such handlers run before their first yield. So a handler must yield before it
-///   blocks to wait for a later call on its channel. A new channel begins with this limit.
-/// - **Quick handlers begin in a shared task**, one for each sender, and get their own when they first yield. One that
-///   blocks before that delays the sender's other calls. So if a handler blocks only rarely, use `spawn_blocking`.
-/// - **Handlers that await and then block take a thread each.** If they take all of tokio's `max_blocking_threads`,
-///   512 by default, the runtime stands still. Keep them below that number with [`Router::answer_limited`].
-///
-/// If handlers keep all threads of your runtime busy, move them to another runtime with [`RouterBuilder::run_on`].
-///
-/// # When a caller goes
-/// A request's handler that has begun runs to its end, even if its caller times out, drops the call or loses its link.
-/// The caller gets its timeout on time, and [`Context::cancellation`] tells the handler. A handler that has not begun
-/// by then never does.
-///
-/// The handler keeps its order key, its memory and its place in [a limit](Self::answer_limited). It and its own calls
-/// get 30 s more. After that it is dropped, which is logged and [counted](RouterStats::cut_short). A shutdown waits for
-/// it, but only within its own timeout.
-///
-/// For a long poll or a pure read, that work is wasted, so call [`cancel_on_drop`](Self::cancel_on_drop). The handlers
-/// of streams, streaming calls and gRPC are always dropped at their deadline.
-///
-/// # Calls to the node itself
-/// Such a call has the same order, priorities, time to live and cancellation as any other, with two differences:
-///
-/// - Messages without an order key are handled one at a time, whatever their priorities. A handler may still send the
-///   node a message of another priority and await its ticket. That message and the earlier ones of its priority then
-///   run meanwhile. Waiting for such a message in any other way deadlocks, unless the message has an order key.
-/// - The handler of a request may or may not run in its caller's task, so do not rely on task-locals.
-///
-/// # Deadlocks
-/// Handlers may forward requests, call back, send messages and hold long polls. Their calls have separate budgets in
-/// bytes. Beyond those, a call fails instead of waiting, and `is_overloaded()` is true for its error. A task that a
-/// handler spawns gets these budgets only within [`Context::run`](crate::Context::run). Without that, the node takes up
-/// to about 10 s to notice a circular wait.
-///
-/// Your own code can still deadlock, unless it keeps to these rules:
-///
-/// - A message handler must not wait for anything that depends on a later message of the same sender and priority, or
-///   of the same order key. That message is handled only after the handler returns.
-/// - A handler must not block its thread to wait for a handler that has not begun.
-/// - Two nodes must not each await the outcome of their own message before they take the other's.
-/// - If you use [`Peer::receive`](crate::Peer::receive), read from all peers concurrently. A message in an inbox holds
-///   its memory until it is taken.
-/// - Poll a request's future, or drop it. Until then it holds its part of the budget.
-///
-/// # Overload
-/// An overloaded node sheds load, so that its handlers work for callers that are still waiting. It never starts a
-/// request whose deadline has passed. It also refuses one that has spent four fifths of its timeout in a link's queue.
-///
-/// If handlers share something scarce, such as connections to a database, limit them with [`Router::answer_limited`].
-/// Do not use a semaphore of your own, because the node cannot shed its queue. If a request that was queued for such a
-/// limit times out after 1 s, the node rejects all queued requests that have under 2 s left.
-///
-/// If messages get no outcome for 10 s, or a channel's requests keep timing out for that long, the node logs a
-/// [`Stall`]. Its health report names the member and the channel, and the metric `cluster_stuck` counts it. Long polls
-/// that merely wait do not count. The node stays ready, because the cause may be another node.
-///
-/// # Messages without a handler
-/// A message on a channel without a handler is refused with a warning in the log, unless the application reads it with
-/// [`Peer::receive`](crate::Peer::receive). Before the first call of `receive`, the message waits for one second. If
-/// the application has already taken that sender's `Peer`, or has no message handlers, it waits as long as `receive`
-/// says.
-///
-/// Move blocking work into `spawn_blocking`. Code that blocks all threads of its runtime holds up the data links, and
-/// peers close those after 7 s.
-#[derive(Debug, Clone, Default)]
-pub struct Router(
-    Arc<Table>,
-    /// The value given to `owned_by`, if any.
-    Owner,
-    /// Not in the table, because `owned_by` begins a new one: nodes that share handlers keep their stalls, their counts
-    /// of running work and the order of their keys apart.
-    Arc<Activity>,
-);
-
 impl Router {
     /// A router without handlers: every message goes to the inbox of its sender's peer.
     #[must_use]
@@ -305,7 +217,7 @@ impl Router {
         self.0.messages.add(channel, Arc::new(Messages { handler, placement: Placement::new() }))
     }
 
-    /// Handles a channel's requests from now on, as many at once as fit into [memory](crate::ReadLimits).
+    /// Handles a channel's requests from now on, as many at once as fit into [memory](crate::router::ReadLimits).
     ///
     /// # Errors
     /// The channel already has a handler for requests.
@@ -315,7 +227,7 @@ impl Router {
 
     /// Handles a channel's requests from now on, up to `at_once` at a time. More wait, and so do their requesters.
     /// Once one of them has missed its deadline, those with little more time are refused as
-    /// [overloaded](crate::PeerError::is_overloaded), so that the handlers keep doing work that is still wanted.
+    /// [overloaded](crate::peer::PeerError::is_overloaded), so that the handlers keep doing work that is still wanted.
     ///
     /// # Errors
     /// The channel already has a handler for requests.
@@ -377,26 +289,6 @@ impl Router {
         removed.contains(&true)
     }
 
-    /// Whether an admin interface answers requests here.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_admin_handlers(&self) -> bool {
-        self.0.requests.has_admin()
-    }
-
-    /// Passes what has the [`ADMIN_HEADER`] to the present handlers of `admin` from now on.
-    ///
-    /// Operators' tools set that header. It selects a second table of handlers, and never falls back to the
-    /// application's. This replaces that table with a copy, which the `on_` methods and `remove` do not touch. Any
-    /// member can set the header, and so can any client on the channels that `admin` has opened to clients.
-    #[doc(hidden)]
-    pub fn set_admin_handlers(&self, admin: &Self) {
-        self.0.messages.set_admin(&admin.0.messages);
-        self.0.requests.set_admin(&admin.0.requests);
-        self.0.streams.set_admin(&admin.0.streams);
-        self.0.open_channels.set_admin(&admin.0.open_channels);
-    }
-
     /// The same router with an owner, such as the handle of the node it belongs to. Handlers reached through the
     /// returned router find `owner` in their [`Context`].
     #[must_use]
@@ -404,32 +296,10 @@ impl Router {
         Self(Arc::clone(&self.0), Some(owner), Arc::default())
     }
 
-    /// What holds back the clients of the node that owns this router.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn client_hold(&self) -> Arc<ClientHold> {
-        Arc::clone(&self.2.client_hold)
-    }
-
     /// Operators' calls pass, because they may be what tells the node to join. Only a header marks them, and they share a
     /// lane with other requests, so each call is held by itself.
     fn is_held(&self, context: &Context) -> bool {
         self.2.client_hold.is_on() && context.is_client() && context.headers().get(ADMIN_HEADER).is_none()
-    }
-
-    /// Drops the replies that are kept for the next link of members' processes which have ended.
-    #[doc(hidden)]
-    pub fn drop_replies(&self, has_ended: impl Fn(&NodeId, Life) -> bool) {
-        self.0.lane_order.drop_replies(has_ended);
-    }
-
-    /// Frees what is kept about members that have been reaped. A sender repeats a message for `repeats_for` at most.
-    #[doc(hidden)]
-    pub fn forget(&self, is_reaped: impl Fn(&NodeId) -> bool, repeats_for: Duration) {
-        self.drop_replies(|node, _| is_reaped(node));
-        self.0.lane_order.forget(is_reaped, repeats_for);
-        self.0.read_budget.prune();
-        self.0.unpacked_budget.prune();
     }
 
     /// What this node's handlers and callers are doing. Waiters read it to tell whether they may be in a deadlock.

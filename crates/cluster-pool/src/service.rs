@@ -15,8 +15,8 @@ use std::task::{Context as TaskContext, Poll, ready};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_identity::display_chain;
-use cluster_types::sync::Mutex;
+use cluster_identity::internal::display_chain;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::PollSemaphore;
 use tower_service::Service;
@@ -59,14 +59,10 @@ impl Clone for PeerService {
     }
 }
 
-/// The future of a reply.
-#[doc(hidden)]
-pub type Replying<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
-
 impl Service<Request> for PeerService {
     type Response = Reply;
     type Error = PeerError;
-    type Future = Replying<Reply, PeerError>;
+    type Future = Pin<Box<dyn Future<Output = Result<Reply, PeerError>> + Send>>;
 
     fn poll_ready(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<(), PeerError>> {
         if self.permit.is_none() {

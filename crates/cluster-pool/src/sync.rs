@@ -13,8 +13,7 @@
 //! | `latest` | a watch channel that wakes in order |
 //! | `rate_limited_log` | at most one warning a second |
 
-#[doc(hidden)]
-pub mod any_executor;
+pub(crate) mod any_executor;
 pub(crate) mod deadline;
 pub(crate) mod gauge;
 pub(crate) mod latest;

@@ -1,13 +1,4 @@
 //! Typed messages and requests: serde values, on the channel and in the [`Encoding`] that their type names.
-//!
-//! The default, postcard, writes no names, so both sides must have the same type. A checksum of the value's shape makes
-//! other names or kinds of fields and variants an error. MessagePack lets a type gain and lose optional fields between versions.
-//!
-//! The body of a [`TypedMessage`] or [`TypedRequest`] begins with two bytes derived from the type's name. Two programs
-//! that use a channel for different types find out at the first message, instead of reading nonsense.
-//!
-//! A body that cannot be decoded is refused as a mismatch, before the application's function is called. Its sender then
-//! learns that nothing was done. A reply that cannot be encoded is a failure instead, because the function has run.
 
 // The two bytes are the type's *mark*. A reply has none, and nor has a *plain* value, which `Message::encode` and
 // `Request::encode` make. The checksum travels beside the body. A plain value has none, because its receiver's type
@@ -24,7 +15,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::handler::context::Context;
+use crate::handler::context::{Context, ContextInternals};
 use crate::handler::traits::{HandlerError, MessageHandler, RequestHandler, message_fn, request_fn};
 use crate::message::encoding::{Encoding, Undecodable};
 use crate::message::{Channel, Checksum, Message, OrderKey, Received, Request};
@@ -34,6 +25,15 @@ use crate::router::{ChannelTaken, Router, RouterBuilder};
 pub use error::TypedError;
 
 /// A message with its own type.
+///
+/// The default [`Encoding`], postcard, writes no names, so both sides must have the same type. A checksum of the value's shape makes
+/// other names or kinds of fields and variants an error. MessagePack lets a type gain and lose optional fields between versions.
+///
+/// The body of a [`TypedMessage`] or [`TypedRequest`] begins with two bytes derived from the type's name. Two programs
+/// that use a channel for different types find out at the first message, instead of reading nonsense.
+///
+/// A body that cannot be decoded is refused as a mismatch, before the application's function is called. Its sender then
+/// learns that nothing was done. A reply that cannot be encoded is a failure instead, because the function has run.
 pub trait TypedMessage: Serialize + DeserializeOwned + Send + 'static {
     /// The channel it is sent to. No other type of message may use it.
     const CHANNEL: Channel;
@@ -368,7 +368,6 @@ async fn encoded_reply<P: Serialize>(
 }
 
 /// Runs the handler of a typed request for a wrapper, which can add to the reply without a further allocation.
-#[doc(hidden)]
 pub fn answer_with<'a, R, F, D>(
     handle: &F,
     from: &'a Context,
@@ -383,7 +382,8 @@ where
     encoded_reply(R::ENCODING, from, request.map(|request| handle(from.clone(), request)))
 }
 
-fn answerer<R, F, D>(handle: F) -> Arc<dyn RequestHandler>
+/// The handler behind `Router::answer`, for another channel than that of the request's type.
+pub fn answerer<R, F, D>(handle: F) -> Arc<dyn RequestHandler>
 where
     R: TypedRequest,
     F: Fn(Context, R) -> D + Send + Sync + 'static,
@@ -459,17 +459,6 @@ impl Router {
         D: Future<Output = Result<R::Reply, HandlerError>> + Send + 'static,
     {
         self.on_request(R::CHANNEL, answerer(handle))
-    }
-
-    /// Like [`answer`](Self::answer), on another channel than that of the request's type.
-    #[doc(hidden)]
-    pub fn answer_on_channel<R, F, D>(&self, channel: Channel, handle: F) -> Result<(), ChannelTaken>
-    where
-        R: TypedRequest,
-        F: Fn(Context, R) -> D + Send + Sync + 'static,
-        D: Future<Output = Result<R::Reply, HandlerError>> + Send + 'static,
-    {
-        self.on_request(channel, answerer(handle))
     }
 
     /// Like [`answer`](Self::answer), with up to `at_once` requests at a time. More wait, and so do their requesters.

@@ -25,16 +25,15 @@
 #![deny(clippy::cast_possible_truncation)]
 
 pub mod frame;
-#[doc(hidden)]
-pub mod hello;
+pub(crate) mod hello;
 pub(crate) mod keyed;
 mod kinds;
 #[cfg(test)]
 pub(crate) mod recorded;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use cluster_transport::transport::CloseCode;
-use cluster_types::envelope::{self, HEADER_LEN};
+use cluster_transport::CloseCode;
+use cluster_types::internal::envelope::{self, HEADER_LEN};
 
 use crate::message::{Channel, Checksum, HEADERS_LEN_MAX, Headers, Priority};
 use frame::{FrameError, frame_of, head_of};

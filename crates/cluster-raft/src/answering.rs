@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::pool::encoding::Checksum;
+use cluster_manager::pool::internal::encoding::Checksum;
 use futures_util::future::poll_immediate;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::pool::PeerError;
-use cluster_manager::pool::encoding::Checksum;
+use cluster_manager::pool::internal::encoding::Checksum;
+use cluster_manager::pool::internal::with_checksum;
+use cluster_manager::pool::peer::PeerError;
 use cluster_manager::{MessageError, NodeId, Request};
 
 use crate::failed::Failed;
@@ -28,7 +29,7 @@ pub(crate) async fn ask(
     checksum: Option<Checksum>,
     timeout: Duration,
 ) -> Result<Bytes, Failed> {
-    let request = Request::new(group.channel, body.clone(), timeout).with_checksum(checksum);
+    let request = with_checksum(Request::new(group.channel, body.clone(), timeout), checksum);
     let reply = match group.cluster()?.call(&node, request).await {
         Ok(reply) => Ok(reply.body),
         Err(MessageError::Peer(PeerError::TooLong { .. })) => {

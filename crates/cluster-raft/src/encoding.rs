@@ -8,7 +8,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_manager::pool::encoding::{
+use cluster_manager::pool::internal::encoding::{
     Checksum, PostcardError, take_checked_postcard, take_message_pack, take_postcard, write_checked_postcard,
     write_message_pack, write_message_pack_strictly, write_postcard, write_postcard_strictly,
 };

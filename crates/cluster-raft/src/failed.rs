@@ -1,7 +1,8 @@
 //! Why another member did not answer.
 
+use cluster_manager::MessageError;
+use cluster_manager::pool::peer::PeerError;
 use cluster_manager::pool::transport::{CloseCode, stream_code};
-use cluster_manager::{MessageError, PeerError};
 
 use crate::RaftId;
 use crate::encoding::FormatError;

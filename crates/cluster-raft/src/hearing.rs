@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use openraft::RaftTypeConfig;
 use openraft::alias::StoredMembershipOf;
 use openraft::membership::{QuorumSet, RaftMembership};

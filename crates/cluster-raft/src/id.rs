@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use cluster_manager::{IdError, NodeId};
+use cluster_manager::NodeId;
+use cluster_manager::types::IdError;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// Maximum length of a name.
@@ -17,7 +18,7 @@ const LEN_MAX: usize = 64;
 /// let id: RaftId = "db-1".parse()?;
 /// assert_eq!(id.to_string(), "db-1");
 /// assert!("not a name".parse::<RaftId>().is_err());
-/// # Ok::<(), cluster_manager::IdError>(())
+/// # Ok::<(), cluster_manager::types::IdError>(())
 /// ```
 // The name is padded with zeros, so ordering by bytes is ordering by name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

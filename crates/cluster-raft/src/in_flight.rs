@@ -31,7 +31,7 @@ pub(crate) fn begin<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
-    use cluster_manager::pool::RuntimeSpawner;
+    use cluster_manager::pool::transport::RuntimeSpawner;
 
     use super::*;
 

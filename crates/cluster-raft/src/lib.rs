@@ -13,13 +13,14 @@ mod asking;
 mod encoding;
 mod failed;
 mod fatal;
-#[doc(hidden)]
-pub mod fuzzing;
+mod fuzzing;
 mod group;
 mod handover;
 mod hearing;
 mod id;
 mod in_flight;
+#[doc(hidden)]
+pub mod internal;
 mod mandate;
 mod member;
 mod network;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use openraft::RaftTypeConfig;
 use openraft::alias::VoteOf;
 use openraft::raft::TransferLeaderRequest;

@@ -7,10 +7,12 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_manager::pool::encoding::Checksum;
+use cluster_manager::internal::before_leaving;
+use cluster_manager::pool::internal::ContextInternals;
+use cluster_manager::pool::internal::encoding::Checksum;
 use cluster_manager::pool::link::LinkStream;
-use cluster_manager::pool::router::{ChannelTaken, Handled};
-use cluster_manager::pool::{CloseCode, RequestHandler, StreamHandler};
+use cluster_manager::pool::router::{ChannelTaken, Handled, RequestHandler, StreamHandler};
+use cluster_manager::pool::transport::CloseCode;
 use cluster_manager::{Cluster, Context, HandlerError};
 use futures_util::FutureExt;
 use futures_util::future::Fuse;
@@ -50,7 +52,7 @@ where
     // The handler only waits for Raft's own task, which finishes what it has been given.
     router.cancel_on_drop(group.channel);
     let leaving = Arc::clone(&serving);
-    let retiring = cluster.before_leaving(async move { handover::retire(&leaving.raft, &leaving.group).await });
+    let retiring = before_leaving(cluster, async move { handover::retire(&leaving.raft, &leaving.group).await });
     cluster.spawner().spawn(Box::pin(serving.follow(Departures::new(cluster), retiring)));
     Ok(())
 }

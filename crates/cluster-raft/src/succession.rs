@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_manager::cluster::traits::NodeRegistry;
-use cluster_manager::{Delivery, EventKind, Events, Finding};
+use cluster_manager::types::Finding;
+use cluster_manager::{Delivery, EventKind, Events};
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftStateMachine;
 use openraft::{Raft, RaftTypeConfig};
@@ -114,7 +115,7 @@ async fn stand<C: RaftTypeConfig, M: RaftStateMachine<C>>(raft: &Raft<C, M>) {
 mod tests {
     use std::sync::Arc;
 
-    use cluster_manager::SharedNodeRegistry;
+    use cluster_manager::gossip::SharedNodeRegistry;
     use cluster_manager::types::{Accusation, Evidence, Instant};
     use cluster_testkit::mocks::{MockNodeRegistry, alive_member};
     use futures_util::FutureExt;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::NodeId;
-use cluster_manager::pool::encoding::Checksum;
+use cluster_manager::pool::internal::encoding::Checksum;
 use cluster_manager::pool::link::LinkStream;
 use cluster_manager::pool::transport::{CloseCode, stream_code};
 use serde::de::DeserializeOwned;

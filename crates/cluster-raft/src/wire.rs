@@ -30,7 +30,7 @@
 mod tests;
 
 use bytes::Bytes;
-use cluster_manager::pool::encoding::Checksum;
+use cluster_manager::pool::internal::encoding::Checksum;
 use openraft::alias::{LogIdOf, VoteOf};
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest};

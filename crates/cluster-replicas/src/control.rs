@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_manager::internal::QuorumCallerInternals;
 use cluster_manager::{
     Channel, ChannelTaken, Context, Encoding, HandlerError, MessageError, NodeId, Reply, Request, Router, TypedRequest,
 };

@@ -4,8 +4,9 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_manager::pool::display_chain;
-use cluster_manager::{ChannelTaken, HandlerError, TypedError};
+use cluster_manager::pool::TypedError;
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::{ChannelTaken, HandlerError};
 
 /// Why a read or a write has failed. A failed write may still have reached some stores, and may be repeated.
 #[derive(Debug, thiserror::Error)]

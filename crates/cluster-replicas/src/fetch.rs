@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Duration;
 
-use cluster_manager::layers::STORE_KEY;
-use cluster_manager::pool::display_chain;
+use cluster_manager::internal::layers::STORE_KEY;
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::pool::internal::ClientInternals;
 use cluster_manager::{ConnectionManager, KeyEvent, Keys, NodeId, Request};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};

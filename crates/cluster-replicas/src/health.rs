@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::{Cluster, ProblemKind, ProblemSlot, Severity};
+use cluster_manager::Cluster;
+use cluster_manager::health::{ProblemKind, ProblemSlot, Severity};
 use tokio::time::{Instant, timeout_at};
 
 use crate::node::Node;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
-use cluster_manager::layers::{Layer, LayerError, LayerRequest, metric};
+use cluster_manager::internal::layers::{Layer, LayerError, LayerRequest, metric};
 use cluster_manager::metrics::Definition;
 use cluster_manager::metrics::Kind::{Counter, Gauge};
 use serde_json::{Value, json};

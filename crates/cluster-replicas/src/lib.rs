@@ -11,6 +11,8 @@ mod control;
 mod error;
 mod fetch;
 mod health;
+#[doc(hidden)]
+pub mod internal;
 mod layer;
 mod node;
 mod operate;
@@ -26,8 +28,6 @@ pub use error::{ChangeError, CopyError, HandoffError, ReplicaError, StoreError};
 pub use protocol::change::{Change, FirstLayout, NewStore, Plan};
 pub use protocol::id::{DiskId, LayoutId};
 pub use protocol::layout::{Layout, Phase};
-#[doc(hidden)]
-pub use protocol::parsers::check_parsers;
 pub use protocol::progress::{Status, StoreStatus};
 pub use protocol::ring::{Ring, Slot};
 pub use replicas::Replicas;

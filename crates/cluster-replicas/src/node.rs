@@ -4,9 +4,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use cluster_manager::calls::QuorumCaller;
 use cluster_manager::types::Seed;
-use cluster_manager::types::sync::Mutex;
-use cluster_manager::{ConnectionManager, Life, NodeId, QuorumCaller, WeakCluster};
+use cluster_manager::types::internal::sync::Mutex;
+use cluster_manager::{ConnectionManager, Life, NodeId, WeakCluster};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 

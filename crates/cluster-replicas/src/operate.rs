@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use cluster_manager::gossip::swim::ZONE_KEY;
-use cluster_manager::pool::context::deadline_after;
-use cluster_manager::{NodeId, PLACE_KEY};
+use cluster_manager::NodeId;
+use cluster_manager::gossip::internal::ZONE_KEY;
+use cluster_manager::internal::PLACE_KEY;
+use cluster_manager::pool::internal::deadline_after;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::control::CONFLICT;

@@ -4,7 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{ChannelTaken, Placement, QuorumReplies, TypedRequest};
+use cluster_manager::calls::QuorumReplies;
+use cluster_manager::internal::PlacementInternals;
+use cluster_manager::{ChannelTaken, Placement, TypedRequest};
 use tokio_util::sync::DropGuard;
 
 use crate::error::ReplicaError;
@@ -56,7 +58,7 @@ impl Replicas {
     /// Any reply counts, so a handler that has not stored the write must return an error.
     ///
     /// The requests to the other owners go on until `timeout`, as those of a
-    /// [`QuorumCaller`](cluster_manager::QuorumCaller) do. To repair an owner that has missed the write, write again.
+    /// [`QuorumCaller`](cluster_manager::calls::QuorumCaller) do. To repair an owner that has missed the write, write again.
     ///
     /// # Errors
     /// As for [`read`](Self::read). Some owners may have the write all the same.

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::cluster::Ask;
-use cluster_manager::pool::context::deadline_after;
-use cluster_manager::{Headers, MessageError, NodeId, QuorumReplies, Reply, Request, TypedRequest};
+use cluster_manager::calls::QuorumReplies;
+use cluster_manager::internal::{Ask, QuorumCallerInternals, gather, is_outdated};
+use cluster_manager::pool::internal::deadline_after;
+use cluster_manager::{Headers, MessageError, NodeId, Reply, Request, TypedRequest};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::ReplicaError;
@@ -48,11 +49,11 @@ pub(crate) async fn at_quorum<R: TypedRequest + Sync>(
             Ask { node: owner.name.clone(), counts_in, outcome: Box::pin(outcome) }
         };
         let asks = route.targets.into_iter().map(ask).collect();
-        let failure = match node.caller.gather(asks, route.needed, request.body.len()).await {
+        let failure = match gather(&node.caller, asks, route.needed, request.body.len()).await {
             Ok(replies) => return Ok(replies),
             Err(failure) => failure,
         };
-        if !Box::pin(may_begin_again(node, &layout, failure.is_outdated(), deadline)).await {
+        if !Box::pin(may_begin_again(node, &layout, is_outdated(&failure), deadline)).await {
             break ReplicaError::NoQuorum { version: layout.version(), reason: failure.to_string() };
         }
         request.timeout = deadline.saturating_duration_since(Instant::now());

@@ -6,8 +6,9 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
-use cluster_manager::layers::{LayerError, LayerRequest};
-use cluster_manager::{NodeId, PlacementId};
+use cluster_manager::NodeId;
+use cluster_manager::internal::layers::{LayerError, LayerRequest};
+use cluster_manager::membership::PlacementId;
 use serde_json::{Value, json};
 
 use crate::{Change, ChangeError, FirstLayout, Layout, NewStore, Plan, Replicas, Ring};

@@ -3,9 +3,12 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-use cluster_manager::layers::Layers;
+use cluster_manager::calls::QuorumCaller;
+use cluster_manager::internal::layers::Layers;
+use cluster_manager::internal::{ClusterInternals, QuorumCallerInternals};
+use cluster_manager::pool::internal::ClientInternals;
 use cluster_manager::types::Seed;
-use cluster_manager::{Cluster, ConnectionManager, QuorumCaller};
+use cluster_manager::{Cluster, ConnectionManager};
 use tokio::sync::Semaphore;
 
 use crate::health::Monitor;

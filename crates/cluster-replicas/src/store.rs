@@ -11,6 +11,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
+use cluster_manager::internal::{ClusterInternals, before_leaving};
 use cluster_manager::{ChannelTaken, Cluster, Context, HandlerError, TypedRequest, WeakCluster};
 use futures_util::FutureExt;
 use tokio::sync::mpsc;
@@ -145,7 +146,7 @@ fn spawn_tasks(cluster: &Cluster, state: &Arc<State>, file: LayoutFile, motions:
     }
     tasks.close();
     let stopping = state.stopping.clone();
-    let wound_down = cluster.before_leaving(async move {
+    let wound_down = before_leaving(cluster, async move {
         stopping.cancel();
         tasks.wait().await;
     });

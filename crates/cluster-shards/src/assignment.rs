@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-pub(crate) use cluster_manager::shards::{hash, shard_of};
+pub(crate) use cluster_manager::internal::shards::{hash, shard_of};
 use cluster_manager::types::Seed;
 
 /// The version of both functions. Stores hold data by shard, so [`shard_of`] can never change within a version.

@@ -6,11 +6,12 @@ mod suspects;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cluster_manager::pool::CloseCode;
-use cluster_manager::pool::context::deadline_after;
-use cluster_manager::pool::limiter::{Limiter, Permit};
-use cluster_manager::types::sync::Mutex;
-use cluster_manager::{Fate, MessageError, NodeId, PeerError, Request, TypedRequest};
+use cluster_manager::pool::internal::deadline_after;
+use cluster_manager::pool::internal::limiter::{Limiter, Permit};
+use cluster_manager::pool::peer::PeerError;
+use cluster_manager::pool::transport::CloseCode;
+use cluster_manager::types::internal::sync::Mutex;
+use cluster_manager::{Fate, MessageError, NodeId, Request, TypedRequest};
 use cluster_sites::planted;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};

@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_manager::Channel;
-use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::failure::internal::Doubling;
+use cluster_manager::types::internal::sync::Mutex;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::Notify;
 

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_manager::shards::SHARDS_MAX;
-use cluster_manager::{Blame, Blamed, ChannelTaken, Fate, HandlerError, MessageError};
+use cluster_manager::types::{Blame, Blamed};
+use cluster_manager::{ChannelTaken, Fate, HandlerError, MessageError};
 
 /// An error of [`Shards`](crate::Shards). [`fate`](Self::fate) says whether a request may have been handled.
 #[derive(Debug, thiserror::Error)]

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use cluster_manager::NodeId;
-use cluster_manager::shards::{Arbiter, ShardHost};
+use cluster_manager::internal::shards::{Arbiter, ShardHost};
 
 /// It is asked before any announcement takes effect, and is dropped once the node serves the group.
 pub trait ServerFilter: Debug + Send {

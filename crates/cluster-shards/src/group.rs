@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
-use cluster_manager::shards::{Announced, ShardHost};
-use cluster_manager::types::sync::Mutex;
-use cluster_manager::{Channel, Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
+use cluster_manager::health::{ProblemKind, ProblemSlot, Severity};
+use cluster_manager::internal::shards::{Announced, ShardHost};
+use cluster_manager::types::internal::sync::Mutex;
+use cluster_manager::{Channel, Cluster, NodeId, WeakCluster};
 use futures_util::FutureExt as _;
 use tokio::sync::Notify;
 use tokio::time::Instant;

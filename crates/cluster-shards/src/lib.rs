@@ -15,6 +15,8 @@ mod error;
 mod filter;
 mod group;
 mod hold;
+#[doc(hidden)]
+pub mod internal;
 mod server;
 mod service;
 mod shards;
@@ -23,13 +25,6 @@ mod tasks;
 mod terms;
 mod wire;
 
-#[doc(hidden)]
-pub use wire::check_wire;
-
 pub use error::ShardError;
-#[doc(hidden)]
-pub use filter::ServerFilter;
-#[doc(hidden)]
-pub use hold::RequestHold;
 pub use service::{Service, Shard};
 pub use shards::Shards;

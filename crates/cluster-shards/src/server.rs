@@ -27,8 +27,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cluster_manager::shards::Arbiter;
-use cluster_manager::{ChannelTaken, Cluster, Context, HandlerError, LinkStream, stream_fn};
+use cluster_manager::internal::shards::Arbiter;
+use cluster_manager::pool::internal::answerer;
+use cluster_manager::pool::link::LinkStream;
+use cluster_manager::{ChannelTaken, Cluster, Context, HandlerError, stream_fn};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::DropGuard;
 
@@ -66,7 +68,7 @@ pub(crate) fn start<S: Service>(
     });
     cluster
         .router()
-        .answer_on_channel(group.channel, move |from: Context, routed| answer(Arc::clone(&asked), from, routed))?;
+        .on_request(group.channel, answerer(move |from: Context, routed| answer(Arc::clone(&asked), from, routed)))?;
     cluster.router().on_stream(group.channel, take_stream)?;
     // A request that waits for its shard must end with its caller. The shard itself finishes one that has begun.
     cluster.router().cancel_on_drop(group.channel);

@@ -187,13 +187,6 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// The token of the term whose owner has handed the shard over, and so was alive at its end.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn handed_over_by(&self) -> Option<u64> {
-        self.handed_over_by
-    }
-
     /// Its number in the group, from 0.
     #[must_use]
     pub const fn index(&self) -> u32 {
@@ -237,4 +230,10 @@ impl Shard {
     pub const fn term(&self) -> &Term {
         &self.term
     }
+}
+
+/// The token of the term whose owner has handed the shard over, and so was alive at its end.
+#[must_use]
+pub const fn handed_over_by(shard: &Shard) -> Option<u64> {
+    shard.handed_over_by
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::shards::{Arbiter, SHARDS_MAX};
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::internal::shards::Arbiter;
+use cluster_manager::shards::SHARDS_MAX;
 use cluster_manager::{Channel, Cluster, MessageError, NodeId, TypedRequest};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -78,41 +80,6 @@ impl<R: TypedRequest + Sync> Shards<R> {
         Self::on_channel(cluster, name, count, R::CHANNEL)
     }
 
-    /// Like [`new`](Self::new), for a request type that several groups share, each on a channel of its own.
-    #[doc(hidden)]
-    pub fn on_channel(cluster: &Cluster, name: &str, count: u32, channel: Channel) -> Result<Self, ShardError> {
-        Self::with_server_filter(cluster, name, count, channel, None)
-    }
-
-    /// Like [`on_channel`](Self::on_channel), with a filter for the time in which this node only calls.
-    #[doc(hidden)]
-    pub fn with_server_filter(
-        cluster: &Cluster,
-        name: &str,
-        count: u32,
-        channel: Channel,
-        filter: Option<Box<dyn ServerFilter>>,
-    ) -> Result<Self, ShardError> {
-        let host = cluster.shard_host(name).map_err(|_invalid| ShardError::Name(name.chars().take(80).collect()))?;
-        if !(1..=SHARDS_MAX).contains(&count) {
-            return Err(ShardError::Count(count));
-        }
-        let group = Arc::new(Group::new(cluster, host, name, count, channel, filter));
-        let dropped = CancellationToken::new();
-        let following = Arc::new(dropped.clone().drop_guard());
-        let followed = Arc::clone(&group);
-        let (caller, searches) = Caller::new(Arc::clone(&group));
-        cluster.spawner().spawn(Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = dropped.cancelled() => {}
-                () = followed.follow() => {}
-                () = searches => {}
-            }
-        }));
-        Ok(Self { group, caller: Arc::new(caller), following, request: PhantomData })
-    }
-
     /// Serves this node's share of the shards from now on, in proportion to `weight`. [`Cluster::shutdown`] first moves
     /// them to the other members. If the node has shards to load, it is not ready until it has loaded one.
     ///
@@ -145,58 +112,10 @@ impl<R: TypedRequest + Sync> Shards<R> {
         self.serve_under(None, service, weight)
     }
 
-    /// As [`serve`](Self::serve), with terms from this arbiter. `None` stands for the voters.
-    #[doc(hidden)]
-    pub fn serve_under(
-        &self,
-        arbiter: Option<Arc<dyn Arbiter>>,
-        service: impl Service<Request = R>,
-        weight: u32,
-    ) -> Result<(), ShardError> {
-        let cluster = self.group.cluster.upgrade().ok_or(MessageError::ShuttingDown)?;
-        let (group, following) = (Arc::clone(&self.group), Arc::clone(&self.following));
-        Ok(crate::server::start(&cluster, group, following, arbiter, service, weight)?)
-    }
-
-    /// Holds back the requests that a filter would route. Those of a node that serves the group go on.
-    #[doc(hidden)]
-    pub fn hold_requests(&self) -> RequestHold {
-        RequestHold(self.group.hold_requests().then(|| Arc::clone(&self.group)))
-    }
-
     /// Changes the weight with which this node serves. At 0 it gives all its shards away.
     pub fn set_weight(&self, weight: u32) {
         self.group.weight.store(weight, Ordering::Relaxed);
         self.group.changed.notify_one();
-    }
-
-    /// Leaves this node's share to the other servers, or ends that. Unlike a weight of 0, this does not make a node ready
-    /// that has never served.
-    #[doc(hidden)]
-    pub fn set_yielding(&self, is_yielding: bool) {
-        self.group.is_yielding.store(is_yielding, Ordering::Relaxed);
-        self.group.changed.notify_one();
-    }
-
-    /// From now on, this node needs a first shard to be ready only while [another member owns one](Self::has_other_owner).
-    #[doc(hidden)]
-    pub fn await_first_shard_only_if_served(&self) {
-        self.group.is_ready_unserved.store(true, Ordering::Relaxed);
-        self.group.changed.notify_one();
-    }
-
-    /// Whether another member says that it serves a shard, even one that this node would not call.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_other_owner(&self) -> bool {
-        self.group.table.lock().has_other_owner()
-    }
-
-    /// Whether the assignment counts a member, and it has a weight.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn takes_shards(&self, member: &NodeId) -> bool {
-        self.group.table.lock().takes_shards(member)
     }
 
     /// The shard of a key. It depends only on the key and the number of shards, in every release.
@@ -261,5 +180,116 @@ impl<R> Clone for Shards<R> {
 impl<R> fmt::Debug for Shards<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shards").field("name", &self.group.name).field("count", &self.group.count).finish()
+    }
+}
+
+/// What `cluster-durable` needs of [`Shards`].
+pub trait ShardsInternals<R: TypedRequest + Sync> {
+    /// Like `new`, for a request type that several groups share, each on a channel of its own.
+    fn on_channel(cluster: &Cluster, name: &str, count: u32, channel: Channel) -> Result<Self, ShardError>
+    where
+        Self: Sized;
+
+    /// Like `on_channel`, with a filter for the time in which this node only calls.
+    fn with_server_filter(
+        cluster: &Cluster,
+        name: &str,
+        count: u32,
+        channel: Channel,
+        filter: Option<Box<dyn ServerFilter>>,
+    ) -> Result<Self, ShardError>
+    where
+        Self: Sized;
+
+    /// As `serve`, with terms from this arbiter. `None` stands for the voters.
+    fn serve_under(
+        &self,
+        arbiter: Option<Arc<dyn Arbiter>>,
+        service: impl Service<Request = R>,
+        weight: u32,
+    ) -> Result<(), ShardError>;
+
+    /// Holds back the requests that a filter would route. Those of a node that serves the group go on.
+    fn hold_requests(&self) -> RequestHold;
+
+    /// Leaves this node's share to the other servers, or ends that. Unlike a weight of 0, this does not make a node ready
+    /// that has never served.
+    fn set_yielding(&self, is_yielding: bool);
+
+    /// From now on, this node needs a first shard to be ready only while another member owns one.
+    fn await_first_shard_only_if_served(&self);
+
+    /// Whether another member says that it serves a shard, even one that this node would not call.
+    #[must_use]
+    fn has_other_owner(&self) -> bool;
+
+    /// Whether the assignment counts a member, and it has a weight.
+    #[must_use]
+    fn takes_shards(&self, member: &NodeId) -> bool;
+}
+
+impl<R: TypedRequest + Sync> ShardsInternals<R> for Shards<R> {
+    fn on_channel(cluster: &Cluster, name: &str, count: u32, channel: Channel) -> Result<Self, ShardError> {
+        Self::with_server_filter(cluster, name, count, channel, None)
+    }
+
+    fn with_server_filter(
+        cluster: &Cluster,
+        name: &str,
+        count: u32,
+        channel: Channel,
+        filter: Option<Box<dyn ServerFilter>>,
+    ) -> Result<Self, ShardError> {
+        let host = cluster.shard_host(name).map_err(|_invalid| ShardError::Name(name.chars().take(80).collect()))?;
+        if !(1..=SHARDS_MAX).contains(&count) {
+            return Err(ShardError::Count(count));
+        }
+        let group = Arc::new(Group::new(cluster, host, name, count, channel, filter));
+        let dropped = CancellationToken::new();
+        let following = Arc::new(dropped.clone().drop_guard());
+        let followed = Arc::clone(&group);
+        let (caller, searches) = Caller::new(Arc::clone(&group));
+        cluster.spawner().spawn(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = dropped.cancelled() => {}
+                () = followed.follow() => {}
+                () = searches => {}
+            }
+        }));
+        Ok(Self { group, caller: Arc::new(caller), following, request: PhantomData })
+    }
+
+    fn serve_under(
+        &self,
+        arbiter: Option<Arc<dyn Arbiter>>,
+        service: impl Service<Request = R>,
+        weight: u32,
+    ) -> Result<(), ShardError> {
+        let cluster = self.group.cluster.upgrade().ok_or(MessageError::ShuttingDown)?;
+        let (group, following) = (Arc::clone(&self.group), Arc::clone(&self.following));
+        Ok(crate::server::start(&cluster, group, following, arbiter, service, weight)?)
+    }
+
+    fn hold_requests(&self) -> RequestHold {
+        RequestHold(self.group.hold_requests().then(|| Arc::clone(&self.group)))
+    }
+
+    fn set_yielding(&self, is_yielding: bool) {
+        self.group.is_yielding.store(is_yielding, Ordering::Relaxed);
+        self.group.changed.notify_one();
+    }
+
+    fn await_first_shard_only_if_served(&self) {
+        self.group.is_ready_unserved.store(true, Ordering::Relaxed);
+        self.group.changed.notify_one();
+    }
+
+    fn has_other_owner(&self) -> bool {
+        self.group.table.lock().has_other_owner()
+    }
+
+    fn takes_shards(&self, member: &NodeId) -> bool {
+        self.group.table.lock().takes_shards(member)
     }
 }

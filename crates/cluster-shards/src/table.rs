@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_manager::NodeId;
-use cluster_manager::shards::Announcement;
+use cluster_manager::internal::shards::Announcement;
 use cluster_manager::types::Seed;
 
 use crate::assignment::{VERSION, assign};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use cluster_manager::internal::shards::{Access, Arbiter, Grant, Succession};
 use cluster_manager::lease::Part;
-use cluster_manager::shards::{Access, Arbiter, Grant, Succession};
 use cluster_manager::{LeadError, Term};
 
 use crate::filter::PolledArbiter;

@@ -4,9 +4,8 @@
 use std::io;
 use std::time::Duration;
 
-use cluster_manager::{
-    Channel, Cluster, Encoding, Headers, LinkStream, MessageError, NodeId, StreamOptions, TypedRequest,
-};
+use cluster_manager::pool::link::LinkStream;
+use cluster_manager::{Channel, Cluster, Encoding, Headers, MessageError, NodeId, StreamOptions, TypedRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
@@ -190,7 +189,6 @@ pub(crate) async fn read_state(stream: &mut (impl AsyncRead + Unpin)) -> io::Res
 
 /// The check of the fuzzer and of its test. The first byte says what the rest is read as. Returns whether that is
 /// accepted.
-#[doc(hidden)]
 #[must_use]
 pub fn check_wire(bytes: &[u8]) -> bool {
     fn is_stable<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {

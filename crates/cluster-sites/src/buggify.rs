@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use crate::Site;
+use crate::site::Site;
 
 /// In a storm, one site in four is selected.
 const CHOSEN: u64 = 4;
@@ -77,7 +77,7 @@ const fn mix(word: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Kind;
+    use crate::site::Kind;
 
     fn site(name: &'static str) -> Site {
         Site::new(Kind::Buggify, name, ("a.rs", 1), "a")

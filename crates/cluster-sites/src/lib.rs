@@ -18,10 +18,6 @@ mod planting;
 mod site;
 
 pub use buggify::{Storm, storm};
-#[doc(hidden)]
-pub use crossing::{Crossings, at_crossings, cross};
-#[doc(hidden)]
-pub use site::{Kind, Site, take_broken_here};
 
 /// Whether sites are recorded in this build.
 pub const RECORDING: bool = cfg!(feature = "record");
@@ -34,10 +30,10 @@ macro_rules! sites {
     ($(#[$doc:meta])* $vis:vis static $all:ident; $($name:ident: $kind:ident $text:literal;)+) => {
         $(
             #[doc = $text]
-            pub(crate) static $name: $crate::Site = $crate::Site::new($crate::Kind::$kind, $text, (file!(), line!()), module_path!());
+            pub(crate) static $name: $crate::internal::Site = $crate::internal::Site::new($crate::internal::Kind::$kind, $text, (file!(), line!()), module_path!());
         )+
         $(#[$doc])*
-        $vis static $all: &[&$crate::Site] = &[$(&$name),+];
+        $vis static $all: &[&$crate::internal::Site] = &[$(&$name),+];
     };
 }
 
@@ -95,14 +91,14 @@ macro_rules! planted {
     };
 }
 
-/// A point between two steps, where no lock is held. In a test that schedules threads itself ([`at_crossings`]), other
+/// A point between two steps, where no lock is held. In a test that schedules threads itself ([`at_crossings`](internal::at_crossings)), other
 /// threads may run here. Otherwise it does nothing.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! crossing {
     () => {
         if $crate::RECORDING {
-            $crate::cross();
+            $crate::internal::cross();
         }
     };
 }

@@ -1,19 +1,13 @@
 //! Assertions about whole runs: [`always!`](crate::always), [`sometimes!`](crate::sometimes),
 //! [`reachable!`](crate::reachable).
-//!
-//! A passing test may have tested nothing, because the fault never hit where it hurts. So each site states what it
-//! expects to see, is known as soon as the program is linked, and is reported as missed if none of many seeds reached
-//! it.
 
-#[doc(hidden)]
-pub use cluster_sites::Site;
+use cluster_sites::internal::Site;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use cluster_sites::take_broken_here;
+pub(crate) use cluster_sites::internal::take_broken_here;
 
 /// What a site asserts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Kind {
     /// The condition holds every time.
     Always,
@@ -25,19 +19,18 @@ pub enum Kind {
     Buggify,
 }
 
-impl From<cluster_sites::Kind> for Kind {
-    fn from(kind: cluster_sites::Kind) -> Self {
+impl From<cluster_sites::internal::Kind> for Kind {
+    fn from(kind: cluster_sites::internal::Kind) -> Self {
         match kind {
-            cluster_sites::Kind::Always => Self::Always,
-            cluster_sites::Kind::Sometimes => Self::Sometimes,
-            cluster_sites::Kind::Reachable => Self::Reachable,
-            cluster_sites::Kind::Buggify => Self::Buggify,
+            cluster_sites::internal::Kind::Always => Self::Always,
+            cluster_sites::internal::Kind::Sometimes => Self::Sometimes,
+            cluster_sites::internal::Kind::Reachable => Self::Reachable,
+            cluster_sites::internal::Kind::Buggify => Self::Buggify,
         }
     }
 }
 
 /// Lets the catalogue find the sites; used by the macros.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Registered(pub &'static Site);
 
@@ -45,7 +38,6 @@ inventory::collect!(Registered);
 
 /// The counts of a site in this process so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Seen {
     /// What the site asserts.
     pub kind: Kind,
@@ -95,28 +87,16 @@ impl Seen {
 
 /// The sites in the product: each crate has its own table.
 const OF_THE_PRODUCT: [&[&Site]; 3] =
-    [cluster_gossip::sites::ALL, cluster_pool::sites::ALL, cluster_manager::sites::ALL];
+    [cluster_gossip::internal::SITES, cluster_pool::internal::SITES, cluster_manager::internal::SITES];
 
 /// All sites of the program with their counts, sorted by name.
 #[must_use]
-#[doc(hidden)]
 pub fn catalogue() -> Vec<Seen> {
     let here = inventory::iter::<Registered>.into_iter().map(|Registered(site)| *site);
     let product = OF_THE_PRODUCT.iter().flat_map(|table| table.iter().copied());
     let mut all: Vec<Seen> = here.chain(product).map(Seen::of).collect();
     all.sort_by(|a, b| (&a.name, &a.place).cmp(&(&b.name, &b.place)));
     all
-}
-
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __site {
-    ($kind:ident, $held:expr, $name:literal) => {{
-        static SITE: $crate::__sites::Site =
-            $crate::__sites::Site::new($crate::__sites::Kind::$kind, $name, (file!(), line!()), module_path!());
-        $crate::__inventory::submit! { $crate::assertions::Registered(&SITE) }
-        SITE.note($held);
-    }};
 }
 
 /// Asserts that a condition holds every time this code is reached, and that some seed reaches it. If the condition does
@@ -129,6 +109,10 @@ macro_rules! always {
 }
 
 /// Asserts that the condition holds here in at least one of many runs.
+///
+/// A passing test may have tested nothing, because the fault never hit where it hurts. So each site states what it
+/// expects to see, is known as soon as the program is linked, and is reported as missed if none of many seeds reached
+/// it.
 #[macro_export]
 macro_rules! sometimes {
     ($condition:expr, $name:literal) => {
@@ -147,7 +131,6 @@ macro_rules! reachable {
 /// How many seeds it takes to hit a site with this confidence, given that `hit` of `seeds` seeds hit it. Seeds count as
 /// independent trials. Returns `None` if no seed hit it.
 #[must_use]
-#[doc(hidden)]
 pub fn seeds_needed(hit: u64, seeds: u64, confidence: f64) -> Option<u64> {
     if hit == 0 || seeds == 0 {
         return None;

@@ -2,7 +2,7 @@
 
 pub mod conformance;
 pub(crate) mod killable;
-pub mod links;
+pub(crate) mod links;
 pub mod memory;
 #[cfg(feature = "mocks")]
 pub mod mocks;

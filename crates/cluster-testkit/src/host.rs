@@ -15,9 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use cluster_manager::{Cluster, Credentials, NodeId, WallClock};
+use cluster_manager::host::WallClock;
+use cluster_manager::{Cluster, Credentials, NodeId};
 use cluster_types::Life;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -145,7 +146,7 @@ pub(crate) struct SimHost {
 
 impl SimHost {
     /// The wall clock in the form needed for checking certificates.
-    pub(crate) fn unix_time(&self) -> cluster_manager::pool::quic::UnixTime {
+    pub(crate) fn unix_time(&self) -> cluster_manager::pool::transport::UnixTime {
         let clock = Arc::clone(&self.wall_clock);
         Arc::new(move || Duration::from_millis(clock.unix_ms()))
     }

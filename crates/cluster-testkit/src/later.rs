@@ -7,23 +7,21 @@
 mod bytes;
 mod connection;
 
-use cluster_types::envelope::{Envelope, HEADER_LEN};
+use cluster_types::internal::envelope::HEADER_LEN;
 use cluster_types::limits::DATAGRAM_LEN_MAX;
-use cluster_types::{Facts, Feature};
+use cluster_types::{Envelope, Facts, Feature};
 
 use bytes::{Reader, put_sized, put_varint};
-pub use connection::LaterTransport;
+pub(crate) use connection::LaterTransport;
 
 /// The additional field.
 pub const FIELD: &[u8] = b"+later";
 
 /// A kind of message, request, answer and frame that today's version does not know.
-pub const KIND: u16 = 999;
+pub(crate) const KIND: u16 = 999;
 
-/// The name of a member in a state that today's version does not know. Today's nodes must not list it.
-pub const MEMBER: &str = "later";
-
-/// An update about [`MEMBER`]: life 1, incarnation 1, state 9, no metadata, 10.9.9.9:1, no vote, no facts, no proof.
+/// An update about the member `later`, in a state that today's version does not know. Today's nodes must not list it.
+/// It has life 1, incarnation 1, state 9, no metadata, 10.9.9.9:1, no vote, no facts, no proof.
 const UPDATE: &[u8] = b"\x05later\x01\x01\x09\x00\x00\x0a\x09\x09\x09\x01\x00\x00\x00";
 
 /// The facts that a later node states about itself: a feature of its version, and a fact that only its version
@@ -39,14 +37,14 @@ pub fn facts() -> Facts {
 
 /// A datagram of a kind that today's version does not know.
 #[must_use]
-pub fn unknown_datagram() -> Vec<u8> {
+pub(crate) fn unknown_datagram() -> Vec<u8> {
     Envelope { kind: KIND, body: FIELD }.encode()
 }
 
 /// Extends one of today's datagrams. If the result would be too long, returns the datagram unchanged; a later version
 /// would include fewer updates instead.
 #[must_use]
-pub fn datagram(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn datagram(bytes: &[u8]) -> Vec<u8> {
     let grown = Envelope::parse(bytes, DATAGRAM_LEN_MAX).ok().and_then(|(envelope, _)| {
         let body = datagram_body(envelope.body)?;
         Some(Envelope { kind: envelope.kind, body: &body }.encode())
@@ -83,7 +81,7 @@ fn list_of(items: &[Vec<u8>]) -> Vec<u8> {
 
 /// Extends the body of one of today's frames. Bodies of unknown kinds stay unchanged.
 #[must_use]
-pub fn body(kind: u16, body: &[u8]) -> Vec<u8> {
+pub(crate) fn body(kind: u16, body: &[u8]) -> Vec<u8> {
     let grown = match kind {
         // Hello, welcome, refusal; sync, probe, metadata; same, here, buckets, unsupported.
         1..=3 | 33 | 35 | 36 | 38 | 41..=45 => Some(with_field(body)),
@@ -140,15 +138,15 @@ pub(crate) fn frame(bytes: &[u8]) -> Vec<u8> {
 /// The length of a frame, or `None` if its header is incomplete.
 pub(crate) fn frame_len(bytes: &[u8]) -> Option<usize> {
     let header = bytes.first_chunk::<HEADER_LEN>()?;
-    let (_, len) = cluster_types::envelope::parse_header(*header, usize::MAX).ok()?;
+    let (_, len) = cluster_types::internal::envelope::parse_header(*header, usize::MAX).ok()?;
     Some(HEADER_LEN + len)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_gossip::seal::Proof;
-    use cluster_gossip::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Request, Update, Vote};
+    use cluster_gossip::internal::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Request, Update};
+    use cluster_gossip::{Proof, Vote};
     use cluster_types::{Claim, Features, Incarnation, Life, Metadata, State};
     use proptest::prelude::*;
     use std::time::Duration;

@@ -39,14 +39,12 @@ pub(crate) const ORIGIN_UNIX_MS: u64 = 1_795_000_000_000;
 
 /// The name of node `i`.
 #[must_use]
-#[doc(hidden)]
 pub fn name_of(i: usize) -> NodeId {
     NodeId::new(&format!("n{i:03}")).unwrap_or_else(|e| unreachable!("n plus digits is a valid name: {e}"))
 }
 
 /// The number of the node with this name, or `None` if the name is not `n` and a number.
 #[must_use]
-#[doc(hidden)]
 pub fn index_of(name: &NodeId) -> Option<usize> {
     name.as_str().strip_prefix('n')?.parse().ok()
 }

@@ -6,7 +6,7 @@
 //! only: packets on one path do not affect other paths, and removing one fault leaves the others unchanged.
 
 mod carrying;
-mod fault;
+pub(crate) mod fault;
 mod kernels;
 mod model;
 mod nat;
@@ -23,12 +23,12 @@ use std::time::Duration;
 
 use cluster_pool::QuicTransport;
 use cluster_types::Seed;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use quinn::udp::EcnCodepoint;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub use fault::PathFault;
+pub(crate) use fault::PathFault;
 pub(crate) use model::PathState;
 pub use model::{Bandwidth, Burst, Latency, LinkModel};
 pub(crate) use rules::{Effect, Rules};

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 const NO_SOCKETS: &str =
     " (a simulated world has no real sockets: members use their cluster, and clients use `SimClient::connect`)";

@@ -1,19 +1,22 @@
 //! Plays scenarios and checks their outcome.
 
+pub(crate) mod traced;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
-use cluster_manager::{ClusterConfig, Profile};
+use cluster_manager::ClusterConfig;
 use cluster_types::{Accusation, EventKind};
 
-use crate::judge::{Finding, check_all, excuse_closing_links};
+pub use crate::judge::Finding;
+use crate::judge::{check_all, excuse_closing_links};
 use crate::scenario::{Level, Saved, Scenario};
-use crate::world::engine::{EngineWorld, WorldConfig};
-use crate::world::loopback::LoopbackWorld;
-use crate::world::stack::{Configure, StackConfig, StackWorld};
+pub use crate::trace::Trace;
+use crate::world::stack::{Configure, StackConfig};
 use crate::world::{Reported, World};
-use crate::{Trace, reachable, sometimes};
+use crate::{reachable, sometimes};
+pub(crate) use traced::run_traced;
 
 /// The outcome of a scenario.
 #[derive(Debug, Clone)]
@@ -51,22 +54,6 @@ pub fn run(scenario: &Scenario, level: Level, seed: u64) -> Outcome {
     run_traced(scenario, level, seed, Trace::default())
 }
 
-/// Like [`run`], but writes to the caller's trace. At L1 it includes packets.
-#[must_use]
-#[doc(hidden)]
-pub fn run_traced(scenario: &Scenario, level: Level, seed: u64, trace: Trace) -> Outcome {
-    match level {
-        Level::L0 => {
-            let config = ClusterConfig::new(Profile::Lan);
-            let _storm = scenario.storm.then(|| cluster_sites::storm(seed));
-            let world = WorldConfig { swim: config.swim, links: scenario.links.clone() };
-            play(scenario, EngineWorld::new(world, seed).with_lifelines(scenario.lifelines))
-        }
-        Level::L1 => play(scenario, StackWorld::with_trace(stack_config(scenario, None), seed, trace)),
-        Level::L2 => play(scenario, LoopbackWorld::new(Profile::Lan)),
-    }
-}
-
 /// Traffic stops this long before the end of the world, so that every message has an outcome by then: the time to live
 /// of a message, plus the time until a dead link is detected.
 const TRAFFIC_ENDS_BEFORE: Duration = Duration::from_secs(25);
@@ -74,8 +61,7 @@ const TRAFFIC_ENDS_BEFORE: Duration = Duration::from_secs(25);
 /// The settings of a stack world with the scenario's links and limits. `configure` changes the settings of every node
 /// further.
 #[must_use]
-#[doc(hidden)]
-pub fn stack_config(scenario: &Scenario, configure: Option<Configure>) -> StackConfig {
+pub(crate) fn stack_config(scenario: &Scenario, configure: Option<Configure>) -> StackConfig {
     let until = Duration::from_millis(scenario.until_ms).saturating_sub(TRAFFIC_ENDS_BEFORE);
     let traffic = scenario.traffic.then_some(until);
     let Scenario { links, storm, shuffled, names, lifelines, limits, .. } = scenario.clone();
@@ -137,8 +123,7 @@ pub(crate) const RECORDED_MAX_MS: u64 = 3_600_000;
 
 /// Plays a scenario in a new world that the caller created, and runs all checks.
 #[must_use]
-#[doc(hidden)]
-pub fn play(scenario: &Scenario, mut stage: impl World) -> Outcome {
+pub(crate) fn play(scenario: &Scenario, mut stage: impl World) -> Outcome {
     if let Err(what) = scenario.check() {
         let findings = vec![Finding::new("the schedule can be played", what)];
         let (hash, events) = stage.trace_hash();

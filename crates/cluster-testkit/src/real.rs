@@ -1,8 +1,5 @@
 //! Real sockets with faults between them: paths that can be cut, a NAT, and networks in kernel namespaces.
 
-#[doc(hidden)]
-pub mod lan;
-#[doc(hidden)]
-pub mod paths;
-#[doc(hidden)]
-pub mod relay;
+pub(crate) mod lan;
+pub(crate) mod paths;
+pub(crate) mod relay;

@@ -5,11 +5,11 @@
 //! A seed expands to a schedule. Saved regressions keep the schedule rather than the seed, because a seed may expand to
 //! another schedule after the next code change.
 
-mod act;
+pub(crate) mod act;
 mod limits;
 mod outline;
 mod phase;
-mod saved;
+pub(crate) mod saved;
 pub(crate) mod swarm;
 mod valid;
 
@@ -21,12 +21,13 @@ use serde::{Deserialize, Serialize};
 pub use limits::Limits;
 pub(crate) use outline::Effect;
 pub(crate) use phase::Phase;
-pub use saved::Saved;
+pub(crate) use saved::Saved;
 
 use crate::bounds::NODES_MAX;
 use crate::net::LinkModel;
-pub use crate::net::PathFault;
-pub use act::{Act, DiskFault, Load, NameFault};
+pub use crate::net::fault::PathFault;
+pub(crate) use act::Act;
+pub use act::{DiskFault, Load, NameFault};
 
 /// How much of the real system runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -85,7 +86,9 @@ pub struct Expect {
 ///
 /// ```
 /// use cluster_testkit::play::run;
-/// use cluster_testkit::{Act, Level, Reported, Scenario};
+/// use cluster_testkit::scenario::{Level, Scenario};
+/// use cluster_testkit::world::Reported;
+/// use cluster_testkit::Act;
 /// use std::time::Duration;
 ///
 /// let s = Duration::from_secs;

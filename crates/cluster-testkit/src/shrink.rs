@@ -13,9 +13,9 @@ mod units;
 use std::collections::HashSet;
 
 use cluster_sites::internal::inheriting_bug;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
-use crate::Scenario;
+use crate::scenario::Scenario;
 use fair::End;
 use simplify::{plainer, shorter, smaller};
 pub use units::units;

@@ -1,7 +1,7 @@
 //! Tests of your own system on simulated machines: the system on each node, clients, faults, a nemesis, invariants and
 //! many seeds.
 
-mod drawn;
+pub(crate) mod drawn;
 mod environment;
 mod failure;
 mod faults;
@@ -28,15 +28,12 @@ use crate::program::node;
 use crate::scenario::{Act, Scenario};
 use crate::world::stack::Configure;
 
-pub use crate::host::signal::StopSignal;
 use crate::program::client::ClientProgram;
-pub use crate::program::client::SimClient;
-pub use crate::program::node::{BootError, SimNode};
+pub(crate) use crate::program::client::SimClient;
+pub(crate) use crate::program::node::SimNode;
 use crate::program::system::System;
-pub use crate::program::system::WorkloadEnd;
-pub use environment::{
-    DIR_VARIABLE, JOBS_VARIABLE, SCHEDULE_VARIABLE, SEED_VARIABLE, SHRINK_VARIABLE, VERIFY_VARIABLE,
-};
+pub(crate) use crate::program::system::WorkloadEnd;
+pub use environment::SEED_VARIABLE;
 pub use failure::Failure;
 pub use nemesis::Nemesis;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cluster_gossip::registry::MemberTable;
+use cluster_gossip::MemberTable;
 use cluster_manager::Delivery;
 use cluster_types::{Claim, Event, EventKind, Life, Member, Metadata, NodeId, State};
 
@@ -90,8 +90,7 @@ fn announced(member: &Member) -> (State, Life, SocketAddr, &Metadata) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_gossip::SharedNodeRegistry;
-    use cluster_gossip::registry::Statement;
+    use cluster_gossip::{SharedNodeRegistry, Statement};
     use cluster_types::{Incarnation, Instant};
 
     fn statement(state: State, incarnation: u64) -> Statement {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_types::EventKind;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use remarks::Remarks;
 
@@ -91,7 +91,8 @@ const FLOW_MS: u128 = 100;
 /// The trace of one world. Cheap to clone; all clones are the same trace.
 ///
 /// ```
-/// use cluster_testkit::{StackConfig, StackWorld, Trace};
+/// use cluster_testkit::play::Trace;
+/// use cluster_testkit::{StackConfig, StackWorld};
 /// use std::time::Duration;
 ///
 /// fn run(seed: u64) -> (u128, Vec<String>) {

@@ -1,23 +1,23 @@
 //! The worlds in which scenarios are played: one trait, three levels of fidelity.
 
-#[doc(hidden)]
-pub mod engine;
+pub(crate) mod engine;
 pub(crate) mod hashing;
-#[doc(hidden)]
-pub mod loopback;
-pub mod stack;
+pub(crate) mod loopback;
+pub(crate) mod stack;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_gossip::swim::ZONE_KEY;
+use cluster_gossip::internal::ZONE_KEY;
 use cluster_types::{Claim, Incarnation, Instant, Life, Member, Metadata, State};
 
-pub(crate) use crate::naming::{ORIGIN_UNIX_MS, addr_of, cluster_name};
-pub use crate::naming::{Packet, Reported, index_of, name_of};
+pub(crate) use crate::naming::{ORIGIN_UNIX_MS, addr_of, cluster_name, index_of, name_of};
+pub use crate::naming::{Packet, Reported};
 pub(crate) use crate::subscriber::Subscriber;
 
 use crate::scenario::Act;
+pub use engine::{Traffic, Work};
+pub use stack::{Configure, ConfigureOne};
 
 /// What a node knows about a member.
 #[derive(Debug, Clone, PartialEq, Eq)]

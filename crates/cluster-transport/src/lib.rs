@@ -8,16 +8,20 @@
 //! - A [`Transport`] dials and accepts. Each [`Connection`] carries streams and datagrams, and knows who its peer is.
 //! - A [`Spawner`] decides where background tasks run.
 
-pub mod quic;
-pub mod spawn;
-pub mod transport;
+#[doc(hidden)]
+pub mod internal;
+mod quic;
+mod spawn;
+mod transport;
 
-#[doc(inline)]
-pub use quic::{BindError, Congestion, OverTcp, QuicConfig, QuicTransport};
-#[doc(inline)]
+pub use quic::{BindError, Congestion, OverTcp, QuicConfig, QuicTransport, SocketStats, UnixTime};
+#[cfg(feature = "mock")]
+pub use spawn::MockSpawner;
 pub use spawn::{RuntimeSpawner, SpannedSpawner, Spawner, Task};
-#[doc(inline)]
 pub use transport::{
-    CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, Incoming, LinkClass, PathStats, Side,
-    Silence, StreamPriority, Transport, Way,
+    BiStream, CertificateFault, CloseCode, ConnectError, Connection, ConnectionError, Handshake, Incoming, LinkClass,
+    PathStats, RecvHalf, SendHalf, Side, Silence, StreamEnded, StreamPriority, Transport, TransportDrops, Way,
+    stream_code,
 };
+#[cfg(feature = "mock")]
+pub use transport::{MockConnection, MockTransport};

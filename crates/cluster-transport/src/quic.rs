@@ -16,9 +16,8 @@ mod offload;
 mod packet_len;
 mod question;
 mod receiver;
-mod socket;
-#[doc(hidden)]
-pub mod streams;
+pub(crate) mod socket;
+pub(crate) mod streams;
 mod tasks;
 mod threads;
 mod tls;
@@ -33,19 +32,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use cluster_identity::internal::CredentialsInternals;
 use cluster_identity::{Credentials, ReloadError, Revocations};
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use quinn::{AsyncUdpSocket, Endpoint, Runtime, VarInt};
 
 pub use config::{Congestion, OverTcp, QuicConfig, UnixTime};
-#[doc(hidden)]
 pub use connection::carrier::{CarrierNetwork, CarrierSocket, check_record};
-#[doc(hidden)]
 pub use socket::BufferShortage;
-pub use socket::tunnels::MAGIC as OVER_TCP_WORD;
-#[doc(hidden)]
+pub(crate) use socket::NodeSocket;
+pub use socket::SocketStats;
 pub use socket::tunnels::carrying::check_tunnel;
-pub use socket::{NodeSocket, SocketStats};
 
 use crate::spawn::Spawner;
 use crate::transport::{
@@ -220,34 +217,13 @@ impl QuicTransport {
         self.receiver.as_ref().map(|receiver| receiver.socket.stats())
     }
 
-    /// For a node's health.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn buffer_shortage(&self) -> BufferShortage {
-        self.receiver.as_ref().map(|receiver| receiver.socket.buffer_shortage()).unwrap_or_default()
-    }
-
-    /// Lets links dial their carriers over this network, unless TCP is turned off. A bound transport has the system's.
-    #[doc(hidden)]
-    pub fn dial_carriers_over(&self, network: Arc<dyn CarrierNetwork>) {
-        if self.common.config.tcp != OverTcp::Never {
-            self.common.carriers.dial_over(network);
-        }
-    }
-
-    /// Accepts a connection of such a network.
-    #[doc(hidden)]
-    pub fn take_carrier(&self, socket: Box<dyn CarrierSocket>) {
-        self.common.carriers.accept(socket);
-    }
-
     /// Says that a TCP listener with this transport's port number calls [`take_tcp`](Self::take_tcp). Members that dial
     /// this transport from now on may then send large traffic over TCP, which costs less CPU time.
     pub fn expect_tcp(&self) {
         self.common.carriers.note_listening();
     }
 
-    /// Accepts a TCP connection that begins with [`OVER_TCP_WORD`], which brings packets or a link's large traffic.
+    /// Accepts a TCP connection that begins with `OVER_TCP_WORD`, which brings packets or a link's large traffic.
     /// Useful if a TCP listener has the same port number as this transport's UDP socket.
     pub fn take_tcp(&self, stream: std::net::TcpStream) {
         let Some(Receiver { socket, .. }) = &self.receiver else { return };
@@ -437,6 +413,35 @@ impl Transport for QuicTransport {
             receiver.socket.release();
         }
         self.detours.release();
+    }
+}
+
+/// What sibling crates need of [`QuicTransport`].
+pub trait QuicInternals {
+    /// For a node's health.
+    #[must_use]
+    fn buffer_shortage(&self) -> BufferShortage;
+
+    /// Lets links dial their carriers over this network, unless TCP is turned off. A bound transport has the system's.
+    fn dial_carriers_over(&self, network: Arc<dyn CarrierNetwork>);
+
+    /// Accepts a connection of such a network.
+    fn take_carrier(&self, socket: Box<dyn CarrierSocket>);
+}
+
+impl QuicInternals for QuicTransport {
+    fn buffer_shortage(&self) -> BufferShortage {
+        self.receiver.as_ref().map(|receiver| receiver.socket.buffer_shortage()).unwrap_or_default()
+    }
+
+    fn dial_carriers_over(&self, network: Arc<dyn CarrierNetwork>) {
+        if self.common.config.tcp != OverTcp::Never {
+            self.common.carriers.dial_over(network);
+        }
+    }
+
+    fn take_carrier(&self, socket: Box<dyn CarrierSocket>) {
+        self.common.carriers.accept(socket);
     }
 }
 

@@ -75,13 +75,13 @@ impl Spawner for SpannedSpawner {
 /// Runs tasks on a runtime whose owner may end it too early. Tasks that have not begun by then run on the home spawner
 /// instead.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct FallbackSpawner {
     there: Arc<dyn Spawner>,
     home: Arc<dyn Spawner>,
 }
 
 impl FallbackSpawner {
+    /// Spawns `there`, and falls back on `home`.
     pub const fn new(there: Arc<dyn Spawner>, home: Arc<dyn Spawner>) -> Self {
         Self { there, home }
     }

@@ -4,11 +4,10 @@
 
 // No layer above this file names quinn or rustls.
 
-mod class;
+pub(crate) mod class;
 mod code;
 mod error;
-#[doc(hidden)]
-pub mod pipe;
+pub(crate) mod pipe;
 mod silence;
 mod token_refusal;
 mod way;
@@ -54,7 +53,6 @@ pub enum StreamPriority {
 
 /// Resolves to `true` once the peer has all of a finished stream or wants no more, and to `false` if the connection
 /// ends first.
-#[doc(hidden)]
 pub type Acknowledgement = Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// The sending half of a stream. An error of kind [`NotConnected`](std::io::ErrorKind::NotConnected) means that the
@@ -175,7 +173,7 @@ pub trait Connection: Send + Sync + fmt::Debug {
     /// The fingerprint of the peer's certificate.
     fn remote_fingerprint(&self) -> Fingerprint;
     /// The peer's certificate with the chain between it and its authority, in the form that
-    /// [`Signatures::learn`](cluster_identity::Signatures::learn) takes. Empty if the transport knows none.
+    /// [`Signatures::learn`](cluster_identity::internal::Signatures::learn) takes. Empty if the transport knows none.
     fn remote_certificate(&self) -> Vec<u8>;
     /// A secret that only the two ends of the connection can derive, for the use named by the label. `None` if the
     /// transport has no secrets.

@@ -58,7 +58,8 @@ struct Shared<S, E> {
 /// The publisher's side, and the owner of the state. Cheap to clone; all clones share the same bus.
 ///
 /// ```
-/// use cluster_types::{Delivery, EventBus, Subscription};
+/// use cluster_types::internal::EventBus;
+/// use cluster_types::{Delivery, Subscription};
 ///
 /// // Brings a reader's copy up to date, even after missed events.
 /// fn catch_up(copy: &mut i64, changes: &mut Subscription<i64, i64>) {

@@ -7,7 +7,7 @@
 use std::fmt;
 
 /// Maximum number of features of the fabric, and also of the application. Each set is numbered from 0 to 31.
-pub const FEATURES_EACH: u8 = 32;
+pub(crate) const FEATURES_EACH: u8 = 32;
 
 /// Something that a node supports and others may not support yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

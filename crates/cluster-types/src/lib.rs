@@ -10,40 +10,27 @@
 //! - An [`Event`] reports a change, and arrives through a [`Subscription`].
 //! - [`Instant`] and [`Seed`] bring time and randomness into the sans-IO crates.
 
+mod blame;
+mod bus;
+mod envelope;
+mod event;
+mod facts;
+mod feature;
+mod id;
+mod incarnation;
 #[doc(hidden)]
-pub mod blame;
-#[doc(hidden)]
-pub mod bus;
-#[doc(hidden)]
-pub mod envelope;
-#[doc(hidden)]
-pub mod event;
-#[doc(hidden)]
-pub mod facts;
-#[doc(hidden)]
-pub mod feature;
-#[doc(hidden)]
-pub mod id;
-#[doc(hidden)]
-pub mod incarnation;
+pub mod internal;
 pub mod limits;
-#[doc(hidden)]
-pub mod member;
-#[doc(hidden)]
-pub mod seed;
-#[doc(hidden)]
-pub mod sync;
+mod member;
+mod seed;
+mod sync;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
-pub mod time;
+mod time;
 
 pub use blame::{Blame, Blamed};
-#[doc(hidden)]
-pub use bus::EventBus;
 pub use bus::{Delivery, Empty, Subscription};
 pub use envelope::{Envelope, EnvelopeError};
-
 pub use event::{Accusation, Event, EventKind, Evidence, Finding, HealthFault, JoinFailure};
 pub use facts::{Facts, FactsError};
 pub use feature::{Feature, Features};

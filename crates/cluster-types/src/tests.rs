@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::{Envelope, EventBus, Facts, Feature, Features, Incarnation, Instant, Life, Seed};
+use crate::bus::EventBus;
+use crate::{Envelope, Facts, Feature, Features, Incarnation, Instant, Life, Seed};
 
 /// One end of the range of each type of argument.
 #[derive(Debug, Clone, Copy)]

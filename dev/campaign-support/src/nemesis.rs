@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use cluster_manager::types::seed::Rng;
-use cluster_testkit::world::name_of;
+use cluster_manager::types::Rng;
+use cluster_testkit::internal::name_of;
 use cluster_testkit::{Act, Nemesis, SimNode};
 
 use crate::world::{CALLS_PER_SECOND, Failure, NODES, S, TIMEOUT, World};

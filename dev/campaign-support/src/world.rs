@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_manager::{Cluster, Roster};
 use cluster_testkit::SimNode;
-use cluster_testkit::world::name_of;
+use cluster_testkit::internal::name_of;
 
 use crate::history::History;
 

@@ -5,9 +5,8 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use cluster_gossip::swim::Prejoined;
-use cluster_gossip::wire::{Datagram, DatagramKind, DatagramWriter, Update};
-use cluster_gossip::{PeerInfo, ProbePlan, RingPlan, Swim, SwimConfig};
+use cluster_gossip::internal::wire::{Datagram, DatagramKind, DatagramWriter, Update};
+use cluster_gossip::{PeerInfo, Prejoined, ProbePlan, RingPlan, Swim, SwimConfig};
 use cluster_types::{Claim, Incarnation, Instant, Life, NodeId, Seed};
 use divan::counter::ItemsCount;
 

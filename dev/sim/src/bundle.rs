@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use cluster_sim::bugs;
-use cluster_testkit::Trace;
-use cluster_testkit::scenario::Saved;
+use cluster_testkit::internal::Saved;
+use cluster_testkit::play::Trace;
 
 use super::worker::{Job, WorkerReport, play};
 

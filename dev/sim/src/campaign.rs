@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use cluster_sim::bugs;
 use cluster_sim::catalogue::{CATALOGUE, Entry, entry};
-use cluster_testkit::scenario::Saved;
-use cluster_testkit::{Level, LoopbackWorld};
-use cluster_types::sync::Mutex;
+use cluster_testkit::internal::{LoopbackWorld, Saved};
+use cluster_testkit::scenario::Level;
+use cluster_types::internal::sync::Mutex;
 
 use super::coverage::{Coverage, PRODUCT_FROM, WORLDS_FROM};
 use super::spawn::run_one;

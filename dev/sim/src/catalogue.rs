@@ -15,8 +15,7 @@ mod swarms;
 use std::time::Duration;
 
 use cluster_testkit::scenario::{Level, Scenario};
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
+use cluster_types::{Rng, Seed};
 
 /// A named scenario.
 #[derive(Debug, Clone, Copy)]

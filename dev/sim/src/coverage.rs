@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use cluster_testkit::assertions::{Kind, Seen, seeds_needed};
+use cluster_testkit::internal::assertions::{Kind, Seen, seeds_needed};
 
 use super::worker::Job;
 

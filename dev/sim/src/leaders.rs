@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use cluster_gossip::MajorityStanding;
 use cluster_lease::Roster;
-use cluster_manager::engine::LeaseSetup;
-use cluster_testkit::internal::run_one;
-use cluster_testkit::world::name_of;
+use cluster_manager::internal::engine::LeaseSetup;
+use cluster_testkit::internal::{EngineWorldInternals, name_of, run_one};
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{Instant, State};
 

@@ -7,9 +7,8 @@ use std::fmt;
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
-use cluster_testkit::internal::liar_covers_up;
+use cluster_testkit::internal::{liar_covers_up, name_of};
 use cluster_testkit::net::{Latency, LinkModel};
-use cluster_testkit::world::name_of;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{EventKind, Instant, NodeId, Seed, State};
 

@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
-use cluster_testkit::Level;
+use cluster_testkit::scenario::Level;
 
 #[derive(Debug, Parser)]
 #[command(about = "Simulated clusters: scenarios and measurements")]

@@ -14,8 +14,8 @@ use std::time::Duration;
 use cluster_gossip::SwimConfig;
 use cluster_types::{EventKind, Instant, Seed, State};
 
+use cluster_testkit::internal::name_of;
 use cluster_testkit::net::{Latency, LinkModel};
-use cluster_testkit::world::name_of;
 use cluster_testkit::{EngineWorld, WorldConfig};
 
 pub(crate) use cell::Outcome;

@@ -8,7 +8,7 @@ use clap::Args;
 use cluster_sim::bugs::{self, SHOWN, Shown};
 use cluster_sim::catalogue::entry;
 use cluster_sites::internal::{Bug, PLANTING};
-use cluster_testkit::scenario::Saved;
+use cluster_testkit::internal::Saved;
 
 use crate::shrink::{Shrunk, Size, check_of, keep, shrink};
 use crate::spawn::run_one;

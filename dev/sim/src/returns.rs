@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
+use cluster_testkit::internal::name_of;
 use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::scenario::PathFault;
-use cluster_testkit::world::name_of;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{EventKind, Instant, NodeId, Seed, State};
 

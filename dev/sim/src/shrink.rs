@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster_sim::bugs;
-use cluster_testkit::Scenario;
-use cluster_testkit::scenario::Saved;
-use cluster_testkit::shrink::{Attempts, file_name, smallest, units};
+use cluster_testkit::internal::Saved;
+use cluster_testkit::internal::shrink::{Attempts, file_name, smallest, units};
+use cluster_testkit::scenario::Scenario;
 
 use super::spawn::run_one;
 use super::worker::Job;
 
-pub(crate) use cluster_testkit::shrink::Size;
+pub(crate) use cluster_testkit::internal::shrink::Size;
 
 /// The shrunk schedule, and what it took.
 #[derive(Debug)]

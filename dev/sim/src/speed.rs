@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_testkit::{EngineWorld, Level, StackConfig, StackWorld, WorldConfig};
+use cluster_testkit::scenario::Level;
+use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig};
 use cluster_types::Seed;
 
 use super::spawn::run_one;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use cluster_failure::STANDING_MARGIN;
 use cluster_gossip::{MajorityStanding, SwimConfig};
+use cluster_testkit::internal::EngineWorldInternals;
 use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::scenario::PathFault;
 use cluster_testkit::{EngineWorld, WorldConfig};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_testkit::scenario::{Act, Scenario};
+use cluster_testkit::Act;
+use cluster_testkit::scenario::Scenario;
 
 use crate::leaders::{Schedule, Step};
 

@@ -1,7 +1,7 @@
 //! Runs the same seed twice, in two processes with different hash keys and log levels: the traces must be equal. If
 //! they are not, the first event that differs is found and shown from both.
 
-use cluster_testkit::trace::CHECKPOINT_EVERY;
+use cluster_testkit::internal::trace::CHECKPOINT_EVERY;
 
 use super::spawn::{run_one, run_one_with};
 use super::worker::{Job, WorkerReport};

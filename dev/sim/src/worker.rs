@@ -10,10 +10,11 @@ use clap::Args;
 use cluster_sim::bugs;
 use cluster_sim::catalogue::entry;
 use cluster_sites::internal::Bug;
-use cluster_testkit::assertions::{Seen, catalogue};
-use cluster_testkit::play::{Outcome, run_traced};
-use cluster_testkit::scenario::Saved;
-use cluster_testkit::{Act, Level, Scenario, Trace, picture};
+use cluster_testkit::Act;
+use cluster_testkit::internal::assertions::{Seen, catalogue};
+use cluster_testkit::internal::{Saved, picture, run_traced};
+use cluster_testkit::play::{Outcome, Trace};
+use cluster_testkit::scenario::{Level, Scenario};
 use serde::{Deserialize, Serialize};
 
 /// The job of one process.

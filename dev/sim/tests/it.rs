@@ -4,8 +4,8 @@
 use cluster_sim::catalogue::entry;
 use cluster_sim::leaders::Schedule;
 use cluster_sim::{returns, verdicts};
-use cluster_testkit::Level;
 use cluster_testkit::play::run;
+use cluster_testkit::scenario::Level;
 use outside_tools::{first_of, sized};
 
 /// A few seeds, for CI. `cargo xtask sim forged-ends forged-of-stopped` runs any number of seeds.

@@ -193,7 +193,7 @@ fn a_schedule_that_cannot_be_played_is_reported() {
 #[test]
 fn planted_mistakes_become_as_small_as_promised_and_play_again_elsewhere() {
     use cluster_sim::bugs::SHOWN;
-    use cluster_testkit::scenario::Saved;
+    use cluster_testkit::internal::Saved;
 
     let dir = tempfile::tempdir().unwrap();
     let some = Vec::from_iter(first_of(
@@ -258,8 +258,9 @@ fn a_planted_mistake_gives_a_schedule_and_a_command_that_show_it_again() {
 #[cfg(feature = "planted")]
 #[test]
 fn a_planted_failure_is_made_smaller_and_what_is_left_fails_again() {
-    use cluster_testkit::scenario::Saved;
-    use cluster_testkit::{Act, Level, Scenario};
+    use cluster_testkit::Act;
+    use cluster_testkit::internal::Saved;
+    use cluster_testkit::scenario::{Level, Scenario};
     use std::time::Duration;
 
     let s = Duration::from_secs;

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster_testkit::net::Latency;
-use cluster_testkit::{LinkModel, Nemesis, SimNode, Simulation};
+use cluster_testkit::net::{Latency, LinkModel};
+use cluster_testkit::{Nemesis, SimNode, Simulation};
 use raft_rs::{Failure, State};
 use tokio::sync::{mpsc, watch};
 

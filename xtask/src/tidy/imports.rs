@@ -7,7 +7,8 @@ use super::circles::{LAYERED, Place, place, used};
 use super::files::Source;
 
 /// The layers of the pool from the lowest up, as its front page lists them.
-const POOL_LAYERS: &str = "sync message flow wire link pool handler router peer resolver client typed service calls";
+const POOL_LAYERS: &str =
+    "sync message flow wire link pool handler router peer resolver client typed service calls traits";
 
 /// How high in the pool's layers a module or an item lies.
 fn height(place: &Place) -> Option<usize> {

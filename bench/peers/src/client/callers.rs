@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::pool::{ConnectionConfig, ConnectionManager, Retry, RetryBudget};
+use cluster_manager::pool::client::Retry;
+use cluster_manager::pool::{ConnectionConfig, ConnectionManager, RetryBudget};
 use http::uri::PathAndQuery;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;

@@ -66,7 +66,7 @@ async fn serve_links(settings: &Settings, mut terminate: Signal) {
     let cluster = builder(settings).router(router).start().await.expect("it starts");
     println!("ready");
     let others = settings.addrs.iter().copied().filter(|addr| *addr != cluster.local_addr());
-    cluster.join_retrying(others).await.expect("it joins");
+    cluster.membership().join_retrying(others).await.expect("it joins");
     terminate.recv().await;
     cluster.shutdown(Duration::from_secs(5)).await;
 }

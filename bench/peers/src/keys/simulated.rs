@@ -5,7 +5,7 @@ mod net;
 
 use std::time::Duration;
 
-use cluster_gossip::keys::KeyBatch;
+use cluster_gossip::member_keys::KeyBatch;
 use cluster_types::Seed;
 use cpu_time::ThreadTime;
 

@@ -8,8 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport, UdpTransport};
 use chitchat::{ChitchatConfig, ChitchatEnvelope, ChitchatHandle, ChitchatId, ProtocolVersion, spawn_chitchat};
-use cluster_manager::pool::LinkClass;
-use cluster_manager::{Authority, Cluster, ClusterConfig, KeyBatch, Profile};
+use cluster_manager::keys::KeyBatch;
+use cluster_manager::pool::transport::LinkClass;
+use cluster_manager::{Authority, Cluster, ClusterConfig, Profile};
 
 const ANY_PORT: &str = "127.0.0.1:0";
 
@@ -38,7 +39,8 @@ impl Ours {
 #[async_trait(?Send)]
 impl System for Ours {
     async fn add(&mut self) {
-        let node = Cluster::local(&format!("n{}", self.1.len()), &self.0).configure(|config| *config = ClusterConfig::new(Profile::Lan));
+        let node = Cluster::local(&format!("n{}", self.1.len()), &self.0)
+            .configure(|config| *config = ClusterConfig::new(Profile::Lan));
         let node = node.bind(ANY_PORT.parse().expect("an address")).start().await.expect("it starts");
         if let Some(seed) = self.1.first() {
             node.join([seed.local_addr()]).await.expect("it joins");
@@ -67,7 +69,7 @@ impl System for Ours {
     }
 
     fn sent(&self) -> u64 {
-        self.1.iter().flat_map(|node| node.links(LinkClass::Control)).map(|link| link.bytes().0).sum()
+        self.1.iter().flat_map(|node| node.links().of_class(LinkClass::Control)).map(|link| link.bytes().0).sum()
     }
 
     async fn stop(&mut self) {

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::identity::Validity;
+use cluster_pool::peer::OwnedPeer;
+use cluster_pool::router::RequestHandler;
 use cluster_pool::{
-    Authority, Channel, ConnectionPool, Credentials, Hello, OwnedPeer, Peer, PeerConfig, PoolConfig, QuicConfig,
-    QuicTransport, RequestHandler, Router, Serving, Transport, request_fn,
+    Authority, Channel, ConnectionPool, Credentials, Hello, Peer, PeerConfig, PoolConfig, QuicConfig, QuicTransport,
+    Router, Serving, Transport, request_fn,
 };
-use cluster_testkit::links::{Listening, transport_over_tcp};
+use cluster_testkit::internal::{Listening, transport_over_tcp};
 use cluster_types::{Incarnation, Life, NodeId};
 use quinn::{ClientConfig, Endpoint, ServerConfig, TransportConfig};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};

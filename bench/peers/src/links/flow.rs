@@ -10,8 +10,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_pool::identity::Validity;
 use cluster_pool::link::LinkStream;
+use cluster_pool::router::StreamHandler;
 use cluster_pool::{
-    Authority, Channel, Context, Message, Peer, PeerConfig, PoolConfig, QuicConfig, Router, StreamHandler, message_fn,
+    Authority, Channel, Context, Message, Peer, PeerConfig, PoolConfig, QuicConfig, Router, message_fn,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -9,14 +9,14 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use cluster_pool::{Congestion, QuicConfig};
+use cluster_pool::QuicConfig;
+use cluster_pool::transport::Congestion;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::Flavour;
 use super::transfer::{Counted, Ends, Going};
-use super::{echo, flow, grpc};
+use super::{Flavour, echo, flow, grpc};
 use wire::{End, Path, enter, join};
 
 const PATHS: [(&str, Path); 4] = {

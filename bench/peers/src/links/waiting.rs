@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_pool::{PeerConfig, PoolConfig, Router};
-use cluster_testkit::net::Latency;
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_testkit::net::{Latency, LinkModel};
+use cluster_testkit::{TestCluster, Wire};
 use tokio::runtime::Builder;
 use tokio::sync::Mutex;
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_types::seed::Rng;
+use cluster_types::Rng;
 
 use super::GOSSIP_TO_THE_DEAD;
 use super::message::{Entry, State};

@@ -57,7 +57,11 @@ async fn serve(settings: &Settings, store: &Store) {
     let node = Replica::start(&cluster, store).await.expect("it takes part");
     let mut terminate = signal(SignalKind::terminate()).expect("a handler");
     println!("ready");
-    cluster.join_retrying(addrs.iter().copied().filter(|addr| *addr != addrs[*place])).await.expect("it joins");
+    cluster
+        .membership()
+        .join_retrying(addrs.iter().copied().filter(|addr| *addr != addrs[*place]))
+        .await
+        .expect("it joins");
     let voters: Vec<NodeId> = (0..addrs.len()).map(name).collect();
     node.found(&voters).await.expect("it is one of them");
     terminate.recv().await;

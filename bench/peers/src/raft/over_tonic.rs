@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use cluster_manager::pool::RuntimeSpawner;
+use cluster_manager::pool::transport::RuntimeSpawner;
 use cluster_raft::RaftId;
 use cluster_raft::openraft::alias::{LogIdOf, SnapshotOf, VoteOf};
 use cluster_raft::openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};

@@ -8,7 +8,8 @@ use anyhow::{Result, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_manager::pool::link::LinkStream;
-use cluster_manager::pool::{Context, StreamHandler, message_fn};
+use cluster_manager::pool::router::StreamHandler;
+use cluster_manager::pool::{Context, message_fn};
 use cluster_manager::{
     Channel, Cluster, ClusterBuilder, HandlerError, ItemReceiver, ItemSender, Message, NodeId, Pki, Profile, Router,
     StreamingCall, request_fn,

@@ -11,9 +11,11 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use cluster_manager::cluster::traits::Messenger;
-use cluster_manager::pool::CloseCode;
-use cluster_manager::pool::peer::NotSent;
-use cluster_manager::{Cluster, ExplainError, Fate, Health, Message, MessageError, NodeId, Outcome, Priority, Receipt};
+use cluster_manager::explain::ExplainError;
+use cluster_manager::health::Health;
+use cluster_manager::pool::peer::{NotSent, Receipt};
+use cluster_manager::pool::transport::CloseCode;
+use cluster_manager::{Cluster, Fate, Message, MessageError, NodeId, Outcome, Priority};
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -180,13 +182,13 @@ fn health_response(cluster: &Cluster, healthy: bool, health: &Health, audience: 
     let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let answer = HealthReport {
         node: cluster.node().to_string(),
-        cluster: cluster.cluster_name().to_string(),
+        cluster: cluster.this_node().cluster_name().to_string(),
         live: health.is_live(),
         ready: health.is_ready(),
         problems,
         diagnosis: if is_known { diagnosis.iter().map(Into::into).collect() } else { Vec::new() },
         isolated: health.isolated,
-        view: cluster.view().id.to_string(),
+        view: cluster.membership().view().id.to_string(),
         others: health.live_others,
         lost: health.lost,
         links_up: health.links_up,

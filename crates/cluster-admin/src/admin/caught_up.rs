@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use cluster_manager::keys::KEY_LEN_MAX;
-use cluster_manager::{Cluster, KeyWatch};
+use cluster_manager::Cluster;
+use cluster_manager::keys::{KEY_LEN_MAX, KeyWatch};
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, timeout_at};
 
@@ -22,13 +22,13 @@ use super::answers::{Answer, Refused};
 /// How long a request waits for a join: enough for one that works, and less than the commands wait for an answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The first [contact epoch](Cluster::contact_epoch) in which the agent has yet to catch up.
+/// The first [contact epoch](cluster_manager::membership::Membership::contact_epoch) in which the agent has yet to catch up.
 #[derive(Debug, Default)]
 pub(super) struct CaughtUp(AtomicU64);
 
 impl CaughtUp {
     pub(super) async fn wait(&self, cluster: &Cluster) -> Answer<()> {
-        let epoch = cluster.contact_epoch().ok_or_else(isolated)?;
+        let epoch = cluster.membership().contact_epoch().ok_or_else(isolated)?;
         if epoch < self.0.load(Ordering::Acquire) {
             return Ok(());
         }

@@ -13,7 +13,7 @@ pub(super) async fn settings(State(shared): State<Shared>) -> String {
 /// One line for each event, as `--events json` writes it.
 pub(super) async fn recent_events(State(shared): State<Shared>) -> String {
     let boot = shared.cluster.life().boot();
-    shared.cluster.recent_events().iter().map(|event| events::dated(event, boot) + "\n").collect()
+    shared.cluster.membership().recent_events().iter().map(|event| events::dated(event, boot) + "\n").collect()
 }
 
 pub(super) async fn recent_log() -> String {

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_manager::{Event, Explanation, NodeId};
+use cluster_manager::explain::Explanation;
+use cluster_manager::{Event, NodeId};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};

@@ -12,8 +12,8 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use cluster_manager::keys::KEY_LEN_MAX;
-use cluster_manager::{Cluster, KeyBatch, KeyChange, KeyError, KeyEvent, MemberInfo, MemberKeys, NodeId};
+use cluster_manager::keys::{KEY_LEN_MAX, KeyBatch, KeyChange, MemberKeys};
+use cluster_manager::{Cluster, KeyError, KeyEvent, MemberInfo, NodeId};
 use futures_util::stream::{Stream, StreamExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -206,7 +206,7 @@ pub(super) async fn watch(
 /// An isolated agent ends up declaring all others failed, which a reader must not take for their departure. So the
 /// stream ends instead. The agent counts as isolated before any of those verdicts shows.
 fn reliable_events(cluster: &Cluster, prefix: &str) -> impl Stream<Item = KeyEvent> + Send + Unpin + use<> {
-    let (weak, first_epoch) = (cluster.downgrade(), cluster.contact_epoch());
+    let (weak, first_epoch) = (cluster.downgrade(), cluster.membership().contact_epoch());
     cluster.keys().watch(prefix).into_stream().take_while(move |event| {
         ready(match event {
             KeyEvent::Changed(change) if change.departed => {
@@ -221,7 +221,7 @@ fn reliable_events(cluster: &Cluster, prefix: &str) -> impl Stream<Item = KeyEve
 /// verdicts, so it lists a member that it had only lost sight of.
 fn is_reliable(cluster: &Cluster, first_epoch: Option<u64>, departure: &KeyChange) -> bool {
     let is_back = |member: MemberInfo| member.life == departure.life && member.state.is_live();
-    let epoch = cluster.contact_epoch();
+    let epoch = cluster.membership().contact_epoch();
     epoch.is_some() && (epoch == first_epoch || !cluster.member(departure.node.as_str()).is_some_and(is_back))
 }
 
@@ -232,6 +232,7 @@ fn changed(KeyChange { node, version, set, removed, departed, .. }: &KeyChange) 
 
 #[cfg(test)]
 mod tests {
+    use cluster_manager::gossip::internal::MemberKeysInternals;
     use cluster_testkit::{StackConfig, StackWorld};
     use futures_util::FutureExt as _;
 
@@ -296,7 +297,7 @@ mod tests {
             assert_eq!(read_one(&mut events), Some("set"), "the last value of node 1");
             world.heal();
             world.run_for(60 * S);
-            assert_eq!(world.cluster(0).contact_epoch(), Some(1));
+            assert_eq!(world.cluster(0).membership().contact_epoch(), Some(1));
             assert_eq!(read(&mut events), ["end"], "{nodes} nodes");
         }
     }
@@ -308,7 +309,7 @@ mod tests {
         world.run_for(5 * S);
         world.heal();
         world.run_for(30 * S);
-        assert_eq!(world.cluster(0).contact_epoch(), Some(1));
+        assert_eq!(world.cluster(0).membership().contact_epoch(), Some(1));
         for (node, ends) in [(1, StackWorld::crash as fn(&mut _, _)), (2, StackWorld::leave)] {
             ends(&mut world, node);
             world.run_for(30 * S);

@@ -10,7 +10,8 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, Uri};
 use axum::{Extension, Json};
 use cluster_manager::cluster::traits::Messenger;
-use cluster_manager::layers::{Layer, LayerError, LayerRequest, Layers, STORE_KEY};
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::internal::layers::{Layer, LayerError, LayerRequest, Layers, STORE_KEY};
 use cluster_manager::{Channel, ChannelTaken, Cluster, Context, Fate, HandlerError, NodeId, Router, TypedRequest};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
@@ -296,7 +297,7 @@ fn refusal(error: LayerError) -> Refused {
 #[cfg(test)]
 mod tests {
     use axum::response::IntoResponse;
-    use cluster_manager::pool::CloseCode;
+    use cluster_manager::pool::transport::CloseCode;
     use cluster_manager::{MessageError, Reply};
     use cluster_testkit::mocks::MockMessenger;
 

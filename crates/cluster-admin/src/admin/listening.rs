@@ -19,6 +19,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 /// A listener for requests.
 #[derive(Debug)]
 pub enum Listening {
+    /// On a TCP address.
     Address(TcpListener),
     /// With the role of those who can open it.
     Socket(Socket, Role),

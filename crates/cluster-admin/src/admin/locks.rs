@@ -13,8 +13,9 @@ use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::{Extension, Json};
-use cluster_manager::pool::display_chain;
-use cluster_manager::{Cluster, LeadError, Leader, NodeId, Roster, StopReason, Term};
+use cluster_manager::leaders::{Leader, StopReason};
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::{Cluster, LeadError, NodeId, Roster, Term};
 use futures_util::FutureExt as _;
 use futures_util::stream::{self, Stream, StreamExt as _};
 use schemars::JsonSchema;
@@ -82,7 +83,7 @@ async fn admit(shared: &Shared, name: &str) -> Answer<Permit> {
 async fn require_voters(cluster: &Cluster) -> Answer<()> {
     let roster = cluster.roster();
     if roster.as_ref().is_some_and(|roster| roster.contains(cluster.node()))
-        || !timeout(PATIENCE, cluster.find_voters()).await.is_ok_and(|voters| voters.is_empty())
+        || !timeout(PATIENCE, cluster.membership().find_voters()).await.is_ok_and(|voters| voters.is_empty())
         || cluster.health().await.quorum.is_some_and(|quorum| quorum.in_force.is_some() && !quorum.is_hearsay)
     {
         return Ok(());
@@ -230,7 +231,7 @@ pub(super) async fn leaders(State(cluster): State<Cluster>) -> Json<Leaders> {
         missing: names(&it.missing),
         hearsay: it.is_hearsay,
     });
-    Json(Leaders { roster: listed(cluster.roster()), leaders, voters: names(&cluster.voters()), quorum })
+    Json(Leaders { roster: listed(cluster.roster()), leaders, voters: names(&cluster.membership().voters()), quorum })
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]

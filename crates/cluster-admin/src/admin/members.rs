@@ -163,7 +163,7 @@ pub(super) async fn targets(State(shared): State<Shared>, uri: Uri) -> Answer<Js
     members.retain(|info| info.state != MemberState::Left && has_meta(info));
     let group = |info: &MemberInfo| TargetGroup {
         targets: [SocketAddr::new(info.addr.ip(), port.get())],
-        labels: labels(shared.cluster.cluster_name().as_str(), info),
+        labels: labels(shared.cluster.this_node().cluster_name().as_str(), info),
     };
     Ok(Json(members.iter().map(group).collect()))
 }

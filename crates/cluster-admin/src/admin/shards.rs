@@ -6,8 +6,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::{StatusCode, Uri};
+use cluster_manager::Cluster;
+use cluster_manager::health::ProblemKind;
 use cluster_manager::shards::{ShardGroup, ShardMember};
-use cluster_manager::{Cluster, ProblemKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -83,7 +84,7 @@ pub(super) async fn list(State(shared): State<Shared>, uri: Uri) -> Answer<Json<
 }
 
 impl ShardMap {
-    fn new(group: &ShardGroup, key: Option<&str>, causes: &[cluster_manager::Problem]) -> Self {
+    fn new(group: &ShardGroup, key: Option<&str>, causes: &[cluster_manager::health::Problem]) -> Self {
         let owned = BTreeSet::from_iter(group.members.iter().flat_map(|member| &member.shards));
         let causes = if group.unowned > 0 { causes } else { &[] };
         let place = |key| {
@@ -143,7 +144,7 @@ pub(super) async fn drain(
             format!("no member but {node} takes shards of the group {:?}: start or undrain one first", group.name);
         return Err(Refused::new(StatusCode::CONFLICT, words));
     }
-    cluster.set_drained(drained);
+    cluster.this_node().set_drained(drained);
     tracing::info!(drained, "an operator has changed whether this node takes shards");
     Ok(Json(DrainedNode { node: node.to_string() }))
 }

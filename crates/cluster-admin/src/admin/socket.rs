@@ -52,6 +52,7 @@ impl Socket {
         made.and_then(|()| Self::bind(&dir.join(DEFAULT_NAME), 0o600)).map_err(at_default)
     }
 
+    /// Connects to the socket at its default path.
     pub async fn connect_default() -> io::Result<Box<dyn Stream>> {
         let dir = default_dir();
         check_private(&dir).map_err(at_default)?;
@@ -66,6 +67,7 @@ impl Socket {
         Ok(Box::new(self.listener.accept().await?.0))
     }
 
+    /// Connects to the socket at this path.
     pub async fn connect(path: &Path) -> io::Result<Box<dyn Stream>> {
         Ok(Box::new(UnixStream::connect(path).await?))
     }

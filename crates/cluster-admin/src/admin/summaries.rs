@@ -12,8 +12,8 @@ pub(super) struct Problem {
     text: String,
 }
 
-impl From<&cluster_manager::Problem> for Problem {
-    fn from(problem: &cluster_manager::Problem) -> Self {
+impl From<&cluster_manager::health::Problem> for Problem {
+    fn from(problem: &cluster_manager::health::Problem) -> Self {
         Self { kind: problem.kind.as_str(), text: problem.text.clone() }
     }
 }

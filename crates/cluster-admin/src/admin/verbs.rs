@@ -7,7 +7,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
-use cluster_manager::{ForgetError, JoinSeed, SeedOutcome};
+use cluster_manager::JoinSeed;
+use cluster_manager::gossip::ForgetError;
+use cluster_manager::membership::SeedOutcome;
 use futures_util::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -71,7 +73,7 @@ pub(super) async fn forget(
 ) -> Answer<StatusCode> {
     let ForgetBody { node } = json_body(whom, r#"{"node": NAME}"#)?;
     let node = node.parse().map_err(wrong)?;
-    shared.cluster.forget(&node).await.map_err(|e| match e {
+    shared.cluster.membership().forget(&node).await.map_err(|e| match e {
         ForgetError::Unknown { .. } => Refused::new(StatusCode::NOT_FOUND, e),
         _ => Refused::new(StatusCode::CONFLICT, e),
     })?;

@@ -1,6 +1,7 @@
 //! Tests of calls through a mock, and the answers that the tests of their callers share.
 
-use cluster_manager::pool::{CloseCode, PeerError};
+use cluster_manager::pool::peer::PeerError;
+use cluster_manager::pool::transport::CloseCode;
 use cluster_manager::types::Life;
 use cluster_testkit::mocks::MockMessenger;
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
-use cluster_manager::address::MachineAddress;
+use cluster_manager::internal::address::MachineAddress;
 use serde::Deserialize;
 
 use super::Address;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::Write;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use cluster_manager::pool::input::may_hold_key;
+use cluster_manager::pool::identity::internal::input::may_hold_key;
 
 use crate::list::{Pairs, variable, word};
 use crate::origin::{self, given_as};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use cluster_manager::ProblemKind;
+use cluster_manager::health::ProblemKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use cluster_manager::gossip::swim::ZONE_KEY;
-use cluster_manager::{MemberInfo, PLACE_KEY};
+use cluster_manager::MemberInfo;
+use cluster_manager::gossip::internal::ZONE_KEY;
+use cluster_manager::internal::PLACE_KEY;
 
 use super::findings::{Finding, Level, some};
 

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_manager::cluster::traits::Messenger;
-use cluster_manager::pool::{PeerError, Way, display_chain};
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::pool::peer::PeerError;
+use cluster_manager::pool::transport::Way;
 use cluster_manager::{Channel, Cluster, Context, HandlerError, MessageError, NodeId, TypedRequest};
 use futures_util::future::join_all;
 use schemars::JsonSchema;

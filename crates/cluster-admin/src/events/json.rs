@@ -2,9 +2,9 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use cluster_manager::{
-    Delivery, Event, EventKind, Evidence, Finding, HealthFault, Member, MemberTable, NodeId, PhaseReport,
-};
+use cluster_manager::shutdown::PhaseReport;
+use cluster_manager::types::{Evidence, Finding, HealthFault, Member};
+use cluster_manager::{Delivery, Event, EventKind, MemberTable, NodeId};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};

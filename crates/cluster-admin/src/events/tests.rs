@@ -1,8 +1,11 @@
 //! Every line of the output, for people and for programs.
 
+use cluster_manager::EventKind;
 use cluster_manager::gossip::{SharedNodeRegistry, Statement};
-use cluster_manager::types::{Claim, Facts, Feature, Incarnation, Instant, JoinFailure, Life, Metadata};
-use cluster_manager::{Accusation, EventKind, Evidence, Finding, HealthFault, Member};
+use cluster_manager::types::{
+    Accusation, Claim, Evidence, Facts, Feature, Finding, HealthFault, Incarnation, Instant, JoinFailure, Life, Member,
+    Metadata,
+};
 
 use super::*;
 

@@ -1,6 +1,7 @@
 //! Events as sentences for people.
 
-use cluster_manager::{Accusation, Event, EventKind, Evidence, Finding, HealthFault};
+use cluster_manager::types::{Accusation, Evidence, Finding, HealthFault};
+use cluster_manager::{Event, EventKind};
 
 use super::Record;
 use crate::plain::plain;

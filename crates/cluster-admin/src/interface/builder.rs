@@ -6,8 +6,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use cluster_manager::types::sync::Mutex;
-use cluster_manager::{Cluster, NodeId, ProblemKind, Router};
+use cluster_manager::health::ProblemKind;
+use cluster_manager::pool::internal::RouterInternals;
+use cluster_manager::types::internal::sync::Mutex;
+use cluster_manager::{Cluster, NodeId, Router};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster_manager::{ProblemSlot, Severity};
+use cluster_manager::health::{ProblemSlot, Severity};
 use futures_util::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
@@ -67,7 +67,7 @@ pub(super) async fn watch_runtime(slot: ProblemSlot, application: Handle, is_hun
 
 #[cfg(test)]
 mod tests {
-    use cluster_manager::ProblemKind;
+    use cluster_manager::health::ProblemKind;
     use cluster_testkit::{StackConfig, StackWorld};
 
     use super::*;

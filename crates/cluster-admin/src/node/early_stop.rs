@@ -11,6 +11,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::time::Duration;
 
 use cluster_manager::WeakCluster;
+use cluster_manager::internal::ClusterInternals;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use cluster_manager::{ClusterBuilder, JoinSeed, NodeId, Token, TokenSource, address};
+use cluster_manager::internal::{BuilderInternals, address};
+use cluster_manager::{ClusterBuilder, JoinSeed, NodeId, Token, TokenSource};
 
 use super::{Node, environment};
 use crate::cli::AgentArgs;

@@ -3,8 +3,10 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use cluster_manager::pool::BindError;
-use cluster_manager::{Cluster, ClusterBuilder, ProblemKind, Profile, Severity, StartError};
+use cluster_manager::health::{ProblemKind, Severity};
+use cluster_manager::internal::BuilderInternals;
+use cluster_manager::pool::transport::BindError;
+use cluster_manager::{Cluster, ClusterBuilder, Profile, StartError};
 use tokio_util::sync::CancellationToken;
 
 use super::{DRAIN_TIMEOUT, Node, RestartOnSignal, SHUTDOWN_TIMEOUT};
@@ -93,7 +95,7 @@ pub(crate) async fn start(builder: ClusterBuilder, settings: Settings) -> Result
         let ready = Ready {
             node: cluster.node().clone(),
             bind: cluster.local_addr(),
-            advertise: cluster.advertised_addr(),
+            advertise: cluster.this_node().advertised_addr(),
             admin: admin.addresses(),
             boot: cluster.life().boot(),
         };

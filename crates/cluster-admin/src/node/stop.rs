@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use cluster_manager::{Cluster, NodeId, ProblemKind, Severity, ShutdownReport};
+use cluster_manager::health::{ProblemKind, Severity};
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::shutdown::ShutdownReport;
+use cluster_manager::{Cluster, NodeId};
 use futures_util::FutureExt as _;
 use futures_util::future::maybe_done;
 use tokio::task::unconstrained;

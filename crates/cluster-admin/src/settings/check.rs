@@ -4,9 +4,10 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use cluster_manager::pool::Revocations;
-use cluster_manager::pool::identity::CertificateReport;
-use cluster_manager::{ClusterConfig, Storage, SystemStorage, address};
+use cluster_manager::ClusterConfig;
+use cluster_manager::host::{Storage, SystemStorage};
+use cluster_manager::internal::{ConfigInternals, address};
+use cluster_manager::pool::identity::{CertificateReport, Revocations};
 
 use super::{File, Settings, read};
 use crate::cli::{AdminAt, AgentArgs};
@@ -63,7 +64,7 @@ pub fn check(path: &Path) -> Result<String, Failure> {
 fn stateless_voter(settings: &Settings, has_name: bool) -> Option<String> {
     let roster = settings.config.roster.as_ref()?;
     let who = match settings.name.as_ref().filter(|_| has_name) {
-        _ if settings.state.is_some() || settings.config.votes_without_state => return None,
+        _ if settings.state.is_some() || settings.config.votes_without_state() => return None,
         Some(name) => roster.contains(name).then(|| format!("the voter {name}"))?,
         None => "a voter".to_owned(),
     };

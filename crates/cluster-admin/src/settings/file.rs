@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use cluster_manager::config::file::parse;
-use cluster_manager::pool::input;
+use cluster_manager::internal::file::parse;
+use cluster_manager::pool::identity::internal::input;
 
 use super::File;
 use crate::failure::Failure;

@@ -1,10 +1,10 @@
 //! How commands reach an agent: at its admin address, at its socket, or over a link with a client's certificate.
 
 use clap::Args;
-use cluster_admin::cli::AdminAt;
-pub(super) use cluster_admin::cli::loopback;
-use cluster_admin::keys::KeyArgs;
-use cluster_admin::list::List;
+use cluster_admin::internal::cli::AdminAt;
+pub(super) use cluster_admin::internal::cli::loopback;
+use cluster_admin::internal::keys::KeyArgs;
+use cluster_admin::internal::list::List;
 use cluster_manager::NodeId;
 
 /// Which agent a command asks.

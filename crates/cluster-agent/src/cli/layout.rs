@@ -1,7 +1,7 @@
 //! Arguments of the commands for the layout of replicated data.
 
 use clap::{ArgGroup, Args, Subcommand};
-use cluster_admin::list::key_value;
+use cluster_admin::internal::list::key_value;
 use cluster_manager::NodeId;
 
 use super::admin::AdminArgs;

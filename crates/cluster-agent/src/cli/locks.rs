@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
-use cluster_admin::list::List;
-use cluster_manager::pool::display_chain;
+use cluster_admin::internal::list::List;
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_manager::{NodeId, Roster};
 
 use super::admin::AdminArgs;

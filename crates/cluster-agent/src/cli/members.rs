@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::num::{NonZeroU16, NonZeroU32};
 
 use clap::Args;
-use cluster_admin::list::key_value;
+use cluster_admin::internal::list::key_value;
 
 use super::admin::AdminArgs;
 

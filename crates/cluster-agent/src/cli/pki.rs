@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use cluster_admin::failure::Failure;
+use cluster_admin::internal::failure::Failure;
+use cluster_manager::NodeId;
 use cluster_manager::pool::Role;
-use cluster_manager::{ClusterName, NodeId};
+use cluster_manager::types::ClusterName;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PkiCommand {

@@ -1,6 +1,6 @@
 //! The command line is consistent, documented, and names bad arguments.
 
-use cluster_admin::list::Pairs;
+use cluster_admin::internal::list::Pairs;
 
 use super::*;
 use clap::CommandFactory;

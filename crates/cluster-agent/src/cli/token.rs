@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use cluster_manager::ClusterName;
+use cluster_manager::types::ClusterName;
 
 use super::pki::{Subject, lifetime};
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use cluster_admin::list::key_value;
+use cluster_admin::internal::list::key_value;
 use cluster_manager::{JoinSeed, NodeId};
 
 use super::admin::{AdminArgs, loopback};

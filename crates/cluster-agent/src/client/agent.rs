@@ -4,11 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_admin::admin::{ADMIN, Socket, Stream};
-use cluster_admin::calls;
-use cluster_admin::failure::Failure;
-use cluster_admin::keys::Keys;
-use cluster_admin::list;
+use cluster_admin::internal::admin::{ADMIN, Socket, Stream};
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::keys::Keys;
+use cluster_admin::internal::{calls, list};
 use cluster_manager::Credentials;
 use cluster_manager::pool::identity::CredentialsSource;
 use cluster_manager::pool::{ConnectionConfig, ConnectionManager, Role};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use cluster_admin::audience::READER_HEADER;
-use cluster_admin::failure::Failure;
+use cluster_admin::internal::audience::READER_HEADER;
+use cluster_admin::internal::failure::Failure;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response, StatusCode, header};

@@ -4,10 +4,10 @@ mod groups;
 
 use std::time::Duration;
 
-use cluster_admin::admin::CHANGE_TIMEOUT;
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::plain;
-use cluster_admin::spans::in_words;
+use cluster_admin::internal::admin::CHANGE_TIMEOUT;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::plain;
+use cluster_admin::internal::spans::in_words;
 use hyper::body::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{IsTerminal as _, Read as _, stdout};
 
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::{plain, plain_lines};
-use cluster_admin::spans::millis;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::{plain, plain_lines};
+use cluster_admin::internal::spans::millis;
 use cluster_manager::NodeId;
 use cluster_manager::keys::VALUE_LEN_MAX;
 use hyper::StatusCode;

@@ -20,7 +20,7 @@ use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use cluster_admin::failure::Failure;
+use cluster_admin::internal::failure::Failure;
 use tokio::time::{Instant, sleep};
 
 use super::Agent;

@@ -1,7 +1,7 @@
 //! `cluster owner` and `cluster targets`.
 
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::plain;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::plain;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -8,9 +8,10 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use cluster_admin::admin::{Listening, Server, for_readers};
-use cluster_admin::failure::Failure;
-use cluster_manager::pool::NodeSecret;
+use cluster_admin::internal::admin::{Listening, Server, for_readers};
+use cluster_admin::internal::failure::Failure;
+use cluster_manager::pool::identity::NodeSecret;
+use cluster_manager::pool::identity::internal::NodeSecretInternals;
 
 use super::ask::AdminRequest;
 use super::{Agent, print};

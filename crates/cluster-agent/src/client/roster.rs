@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::list;
-use cluster_admin::plain::plain;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::list;
+use cluster_admin::internal::plain::plain;
 use cluster_manager::NodeId;
 use serde::Deserialize;
 use serde_json::json;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::plain;
-use cluster_manager::ProblemKind;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::plain;
+use cluster_manager::health::ProblemKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

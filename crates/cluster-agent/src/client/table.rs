@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::plain;
-use cluster_admin::spans::in_words;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::plain;
+use cluster_admin::internal::spans::in_words;
 use serde::Deserialize;
 
 #[derive(Debug, Deserialize)]

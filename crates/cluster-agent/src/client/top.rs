@@ -6,9 +6,9 @@ mod keyboard;
 use std::io::{IsTerminal, stdout};
 use std::time::{Duration, UNIX_EPOCH};
 
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::plain;
-use cluster_admin::signals::Stop;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::plain;
+use cluster_admin::internal::signals::Stop;
 use serde::Deserialize;
 
 use super::ask::{AdminRequest, Answer};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::plain;
-use cluster_admin::reload::Reloaded;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::plain;
+use cluster_admin::internal::reload::Reloaded;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 

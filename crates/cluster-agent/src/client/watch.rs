@@ -11,8 +11,8 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::signals::Stop;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::signals::Stop;
 use http_body_util::BodyExt as _;
 use serde_json::{Map, Value};
 use tokio::io::AsyncWriteExt as _;

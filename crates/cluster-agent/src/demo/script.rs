@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::spans::millis;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::spans::millis;
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::sync::mpsc;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Arg;
-use cluster_admin::settings::Settings;
+use cluster_admin::internal::settings::Settings;
 
 use super::{markdown, ranges, source};
 use crate::cli::{AgentArgs, Cli};

@@ -40,7 +40,7 @@ fn node_row(metric: &Definition) -> Vec<String> {
 }
 
 fn agent() -> String {
-    let page = cluster_admin::admin::process::page(&"a".parse().unwrap());
+    let page = cluster_admin::internal::admin::process::page(&"a".parse().unwrap());
     let comments =
         |prefix: &'static str| page.lines().filter_map(move |line| line.strip_prefix(prefix)?.split_once(' '));
     let metrics = comments("# HELP ").zip(comments("# TYPE "));

@@ -10,7 +10,7 @@ pub(super) fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
-/// The name and doc comment of each visible field in the braces after `head`. It relies on rustfmt's layout.
+/// The name and doc comment of each field in the braces after `head`. It relies on rustfmt's layout.
 pub(super) fn fields(path: &str, head: &str) -> Vec<(String, String)> {
     let source = read(path);
     let (_, body) = source.split_once(&format!("{head} {{\n")).unwrap_or_else(|| panic!("{path} has no {head}"));
@@ -19,8 +19,6 @@ pub(super) fn fields(path: &str, head: &str) -> Vec<(String, String)> {
     for line in body.lines().map(str::trim).take_while(|line| *line != "}") {
         if let Some(text) = line.strip_prefix("///") {
             doc.extend(text.split_whitespace());
-        } else if line == "#[doc(hidden)]" {
-            doc.clear();
         } else if let Some((name, _)) = line.trim_start_matches("pub ").split_once(": ")
             && !doc.is_empty()
         {

@@ -4,8 +4,8 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use cluster_admin::{Admin, Role};
-use cluster_manager::pool::{self, LinkClass};
-use cluster_manager::{Channel, Cluster, Message, Pki, message_fn, request_fn};
+use cluster_manager::pool::transport::LinkClass;
+use cluster_manager::{Channel, Cluster, Message, Pki, message_fn, pool, request_fn};
 use outside_tools::skip_without;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -61,7 +61,7 @@ fn handlers_that_hang_or_panic_expired_messages_and_malformed_gossip_raise_their
 
     drop(runtime.block_on(a.send(b.node(), Message::new(HANGS, ""))).unwrap());
     runtime.block_on(a.request(b.node(), PANICS, "", TIMEOUT)).unwrap_err();
-    b.links(LinkClass::Control)[0].send_datagram("?").unwrap();
+    b.links().of_class(LinkClass::Control)[0].send_datagram("?").unwrap();
     let alerts = ["ClusterCallsStuck", "ClusterHandlerPanicked", "ClusterFalseClaims", "ClusterMessagesLost"];
     until_all_have_fired(&prometheus, &alerts, || {
         drop(runtime.block_on(a.send(b.node(), Message::new(HANGS, "").with_time_to_live(Duration::ZERO))));

@@ -19,7 +19,7 @@ mod token;
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use cluster_testkit::lan::{NO_UDP_VARIABLE, run};
+use cluster_testkit::internal::lan::{NO_UDP_VARIABLE, run};
 use outside_tools::wait::{self, ensure};
 use rustix::process::Signal;
 use serde_json::Value;

@@ -183,7 +183,7 @@ fn the_page_shows_shards_their_moves_and_those_without_an_owner() {
     };
     assert_eq!(cells("tbody tr:first-child"), "1,2,3,4,5,6,7");
     assert_eq!(cells("tfoot"), "0");
-    old.cluster.set_drained(true);
+    old.cluster.this_node().set_drained(true);
     browser.until("#shards tbody", "olddrained");
     browser.until("#voters", "Voting: 1 of 1. Locks and shards need 1.n1");
     assert_eq!(browser.read("[...document.querySelectorAll('.name:has(.tag) a')].map(a => a.text).join()"), "n1");

@@ -13,7 +13,7 @@ mod traffic;
 
 use std::path::{Path, PathBuf};
 
-use cluster_testkit::lan::Lan;
+use cluster_testkit::internal::lan::Lan;
 
 use crate::agent::{Agent, Site, checked, command_of, current, new_token};
 

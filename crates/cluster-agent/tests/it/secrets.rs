@@ -6,9 +6,11 @@ use std::fmt::Debug;
 use std::net::TcpListener;
 use std::sync::LazyLock;
 
-use cluster_manager::pool::identity::{CertificateReport, CredentialFiles, Naming};
-use cluster_manager::pool::{NodeSecret, Revocations, Role};
-use cluster_manager::{Authority, Credentials, Discovery, FileDiscovery, Pki, StateFile};
+use cluster_manager::discovery::{Discovery, FileDiscovery};
+use cluster_manager::internal::StateFile;
+use cluster_manager::pool::Role;
+use cluster_manager::pool::identity::{CertificateReport, CredentialFiles, Naming, NodeSecret, Revocations};
+use cluster_manager::{Authority, Credentials, Pki};
 use outside_tools::openssl::Openssl;
 use outside_tools::skip_without;
 use proptest::prelude::*;

@@ -10,8 +10,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Parser;
 use cluster_manager::pool::Role;
+use cluster_manager::pool::link::LinkStream;
 use cluster_manager::{
-    Channel, Cluster, ConnectionConfig, ConnectionManager, Headers, LinkStream, Pki, Profile, request_fn, stream_fn,
+    Channel, Cluster, ConnectionConfig, ConnectionManager, Headers, Pki, Profile, request_fn, stream_fn,
 };
 use futures_util::future::try_join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

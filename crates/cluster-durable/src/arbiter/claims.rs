@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::shards::Session;
+use cluster_manager::failure::internal::Doubling;
+use cluster_manager::internal::shards::Session;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

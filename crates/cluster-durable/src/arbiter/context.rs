@@ -14,8 +14,8 @@ use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, MutexGuard};
 
-use cluster_manager::shards::{ArbiterHost, Session};
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::internal::shards::{ArbiterHost, Session};
+use cluster_manager::types::internal::sync::Mutex;
 use cluster_manager::{Cluster, NodeId, WeakCluster};
 use cluster_sites::planted;
 use tokio::sync::Notify;
@@ -117,10 +117,14 @@ impl ArbiterContext {
             name: cluster.node().to_string(),
             life: cluster.life().get(),
             handle,
-            addresses: [cluster.advertised_addr()].iter().chain(&also_at).map(ToString::to_string).collect(),
+            addresses: [cluster.this_node().advertised_addr()]
+                .iter()
+                .chain(&also_at)
+                .map(ToString::to_string)
+                .collect(),
             socket: startup.socket(cluster.local_addr()),
             dials_back: true,
-            cluster: cluster.cluster_name().to_string(),
+            cluster: cluster.this_node().cluster_name().to_string(),
             pause_budget_ms: millis(timing.budget),
             spares_last_servers: true,
             ..Description::default()

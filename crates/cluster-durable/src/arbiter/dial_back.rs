@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::cluster::traits::Messenger;
-use cluster_manager::pool::Link;
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::pool::link::Link;
 use cluster_manager::{Cluster, Context, NodeId, Request, request_fn};
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt as _};
 use tokio::time::sleep;
@@ -103,8 +104,9 @@ async fn until_other_servers(context: &ArbiterContext, asked: &[NodeId]) {
 
 #[cfg(test)]
 mod tests {
+    use cluster_manager::Reply;
+    use cluster_manager::pool::peer::PeerError;
     use cluster_manager::types::Life;
-    use cluster_manager::{PeerError, Reply};
     use cluster_testkit::mocks::{MockMessenger, SlowMessenger};
 
     use super::*;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_manager::NodeId;
-use cluster_manager::shards::{Access, Arbiter, Grant, Succession};
+use cluster_manager::internal::shards::{Access, Arbiter, Grant, Succession};
 use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::time::Instant;

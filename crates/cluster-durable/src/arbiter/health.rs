@@ -13,7 +13,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{Cluster, MemberInfo, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
+use cluster_manager::health::{ProblemKind, ProblemSlot, Severity};
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::{Cluster, MemberInfo, NodeId, WeakCluster};
 use tokio::time::Instant;
 
 use super::description::Description;

@@ -19,9 +19,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::pool::display_chain;
-use cluster_manager::shards::{RenewalStart, ShardGroup, ShardHost};
+use cluster_manager::failure::internal::Doubling;
+use cluster_manager::internal::shards::{RenewalStart, ShardHost};
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::shards::ShardGroup;
 use cluster_manager::types::State as MemberState;
 use cluster_manager::{Cluster, MemberInfo};
 use cluster_sites::planted;
@@ -151,7 +152,7 @@ impl HeartbeatLoop {
         let due = self.departures.update(now, &mut self.context.state().registration, || cluster.members());
         for member in due {
             // Forgetting fails if the member has just come back, and then it should stay.
-            let _ = cluster.forget(&member).await;
+            let _ = cluster.membership().forget(&member).await;
         }
     }
 

@@ -9,8 +9,9 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::{JoinError, SeedOutcome};
+use cluster_manager::JoinError;
+use cluster_manager::failure::internal::Doubling;
+use cluster_manager::membership::SeedOutcome;
 use tokio::time::sleep;
 
 use super::context::ArbiterContext;

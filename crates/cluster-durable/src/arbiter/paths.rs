@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use cluster_manager::internal::ClusterInternals;
 use cluster_manager::types::State;
 use cluster_manager::{Cluster, NodeId};
 

@@ -12,10 +12,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_manager::cluster::Events;
 use cluster_manager::cluster::traits::{Messenger, NodeRegistry};
+use cluster_manager::pool::peer::PeerError;
 use cluster_manager::types::{Claim, Delivery, EventKind, Finding};
-use cluster_manager::{Channel, MessageError, NodeId, PeerError, Request};
+use cluster_manager::{Channel, Events, MessageError, NodeId, Request};
 use cluster_sites::planted;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};

@@ -11,8 +11,9 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::{fs, io};
 
-use cluster_admin::DefaultName;
-use cluster_manager::pool::display_chain;
+use cluster_admin::internal::DefaultName;
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_manager::{Cluster, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 

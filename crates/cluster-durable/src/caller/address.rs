@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::Cluster;
-use cluster_manager::shards::ShardHost;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::internal::shards::ShardHost;
+use cluster_manager::types::internal::sync::Mutex;
+use cluster_shards::internal::ShardsInternals;
 use cluster_shards::{ShardError, Shards};
 
 use super::affinity::Affinity;

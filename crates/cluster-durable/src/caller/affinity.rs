@@ -10,9 +10,11 @@
 
 use std::collections::BTreeSet;
 
-use cluster_manager::shards::ShardHost;
-use cluster_manager::{Cluster, KeyEntry, NodeId, ProblemKind, ProblemSlot, Severity};
-use cluster_shards::ServerFilter;
+use cluster_manager::health::{ProblemKind, ProblemSlot, Severity};
+use cluster_manager::internal::shards::ShardHost;
+use cluster_manager::keys::KeyEntry;
+use cluster_manager::{Cluster, NodeId};
+use cluster_shards::internal::ServerFilter;
 use cluster_sites::planted;
 
 use crate::wire::appendix::Appendix;

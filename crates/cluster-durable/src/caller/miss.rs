@@ -5,7 +5,7 @@
 //! A `Refusal` is the owner's answer. A `ShardError` comes from routing or transport, and means that no answer came.
 
 use cluster_manager::Fate;
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_shards::ShardError;
 
 use crate::error::DurableError;

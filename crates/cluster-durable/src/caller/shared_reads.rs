@@ -14,8 +14,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::pool::context::deadline_after;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::pool::internal::deadline_after;
+use cluster_manager::types::internal::sync::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::pool::encoding::{take_message_pack, write_message_pack};
+use cluster_manager::pool::internal::encoding::{take_message_pack, write_message_pack};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -18,11 +18,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::layers::Layers;
-use cluster_manager::pool::display_chain;
-use cluster_manager::shards::ArbiterHost;
-use cluster_manager::{Cluster, ProblemKind, ProblemSlot, Severity, WeakCluster};
+use cluster_manager::failure::internal::Doubling;
+use cluster_manager::health::{ProblemKind, ProblemSlot, Severity};
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::internal::layers::Layers;
+use cluster_manager::internal::shards::ArbiterHost;
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::{Cluster, WeakCluster};
+use cluster_shards::internal::ShardsInternals;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 

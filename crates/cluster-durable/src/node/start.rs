@@ -11,8 +11,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cluster_admin::{Error, Node, Replica};
-use cluster_manager::pool::display_chain;
+use cluster_admin::internal::Replica;
+use cluster_admin::{Error, Node};
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_manager::{ClusterBuilder, JoinSeed};
 
 use super::state::NodeState;

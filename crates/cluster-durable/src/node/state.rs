@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 
 use cluster_manager::Cluster;
-use cluster_manager::layers::Layers;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::internal::layers::Layers;
+use cluster_manager::types::internal::sync::Mutex;
 use cluster_shards::ShardError;
 
 use crate::arbiter::ArbiterContext;

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

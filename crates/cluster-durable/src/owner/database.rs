@@ -22,8 +22,9 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use cluster_manager::Cluster;
-use cluster_manager::pool::display_chain;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::types::internal::sync::Mutex;
 use cluster_sites::planted;
 use tokio::time::Instant;
 

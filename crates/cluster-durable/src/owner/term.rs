@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cluster_shards::Shard;
+use cluster_shards::internal::handed_over_by;
 use tokio::time::timeout;
 
 use super::context::GroupContext;
@@ -34,7 +35,7 @@ pub(super) async fn begin(group: &Arc<GroupContext>, lease: &Shard) -> Result<Ar
     }
     // The sequence would not show an owner in between that died before its first commit.
     let was_own = last.is_some_and(|last| last.token == found.token);
-    let was_handed_over = lease.handed_over_by() == Some(found.token);
+    let was_handed_over = handed_over_by(lease) == Some(found.token);
     let may_have_crashed = found.token > 0 && !was_own && !was_handed_over;
     // After `Other`, the scheduler suspects the shard's messages of having crashed that owner.
     let predecessor = if may_have_crashed { Predecessor::Other } else { Predecessor::Survived };

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_shards::internal::ShardsInternals;
 use cluster_sites::planted;
 use tokio::time::{Instant, sleep};
 

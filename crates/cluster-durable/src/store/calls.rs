@@ -7,7 +7,7 @@ use std::io;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
+use cluster_manager::failure::internal::Doubling;
 use futures_util::FutureExt as _;
 use tokio::time::timeout;
 

@@ -14,7 +14,8 @@ use std::io;
 use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
-use cluster_testkit::{SimStore, StoreServer, Volume};
+use cluster_testkit::SimStore;
+use cluster_testkit::storage::{StoreServer, Volume};
 use tokio::time::Instant;
 
 use super::{
@@ -111,15 +112,6 @@ impl Tables {
         self.nodes.len()
     }
 
-    /// For each shard that the store has granted, by its group's id and its index, the id of its holder's row.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn holders(&self) -> BTreeMap<(u32, u32), u64> {
-        let groups = (0..).zip(&self.groups);
-        let owners = groups.flat_map(|(id, rows)| (0..).zip(&rows.owners).map(move |(shard, it)| ((id, shard), *it)));
-        owners.filter_map(|(key, owner)| Some((key, self.nodes.holder(owner)?))).collect()
-    }
-
     /// The heartbeats so far, and the rows of other nodes, shards and groups that they have read.
     #[must_use]
     pub const fn heartbeats(&self) -> (u64, u64) {
@@ -182,6 +174,14 @@ impl Tables {
         let (page, passed) = rows.page(scans, scan, start)?;
         Ok((Page { floor, ..page }, passed))
     }
+}
+
+/// For each shard that the store has granted, by its group's id and its index, the id of its holder's row.
+#[must_use]
+pub fn holders(tables: &Tables) -> BTreeMap<(u32, u32), u64> {
+    let groups = (0..).zip(&tables.groups);
+    let owners = groups.flat_map(|(id, rows)| (0..).zip(&rows.owners).map(move |(shard, it)| ((id, shard), *it)));
+    owners.filter_map(|(key, owner)| Some((key, tables.nodes.holder(owner)?))).collect()
 }
 
 impl GroupRows {

@@ -10,7 +10,7 @@
 use std::io;
 use std::time::Duration;
 
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use tokio::time::{Instant, sleep};
 
 use super::archive::{Archive, Purpose};

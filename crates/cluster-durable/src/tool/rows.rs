@@ -8,7 +8,7 @@
 //! message's `due` is in milliseconds since 1970.
 
 use bytes::Bytes;
-use cluster_manager::shards::shard_of;
+use cluster_manager::internal::shards::shard_of;
 use serde::{Deserialize, Serialize};
 
 use super::group::Header;

@@ -10,7 +10,7 @@
 
 use std::io;
 
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 
 use super::archive::{Archive, Purpose};
 use super::failed;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_testkit::StoreCosts;
+use cluster_testkit::storage::StoreCosts;
 use outside_tools::{first_of, sized};
 
 use crate::fleet::{Fleet, LATENCY, MS, S, Step, append, tell};

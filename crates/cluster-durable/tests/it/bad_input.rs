@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use cluster_durable::store::{Store as _, Tables};
 use cluster_durable::{Durable, DurableError, Entity, Turn};
-use cluster_manager::pool::display_chain;
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_manager::{Channel, Fate, HandlerError};
 use cluster_testkit::{SimStore, StoreFault};
 use serde::{Deserialize, Serialize};

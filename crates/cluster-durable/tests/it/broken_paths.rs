@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use cluster_durable::Durable;
 use cluster_durable::store::Store;
+use cluster_testkit::StoreFault;
+use cluster_testkit::net::LinkModel;
 use cluster_testkit::scenario::PathFault;
-use cluster_testkit::{LinkModel, StoreFault};
 use outside_tools::{first_of, sized};
 
 use crate::fleet::{MS, S};

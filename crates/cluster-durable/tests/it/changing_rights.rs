@@ -1,7 +1,7 @@
 //! A right that changes while a store connects to a real PostgreSQL, between each two of its requests in turn.
 
 use cluster_durable::{DurableError, store};
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use cluster_durable::{Durable, Settings, store};
-use cluster_manager::Cluster;
-use cluster_manager::Roster;
+use cluster_manager::{Cluster, Roster};
 
 use crate::fleet::{S, SHARDS, Texts, append};
 use crate::postgres::until;
@@ -15,7 +14,7 @@ fn restart_drained(replicas: &mut Replicas, node: usize) {
     replicas.crash(node);
     replicas.world.run_for(2 * P);
     replicas.world.start(node, &[]);
-    replicas.world.cluster(node).set_drained(true);
+    replicas.world.cluster(node).this_node().set_drained(true);
     replicas.serve(node, |pool| Arc::new(pool));
 }
 
@@ -46,7 +45,7 @@ fn an_instance_that_restarts_drained_and_alone_says_so_and_serves_once_it_is_und
     restart_drained(&mut replicas, 0);
     assert_takes_no_shard(&mut replicas, 0);
     assert!(replicas.problem(0, "shards_unserved").unwrap().contains("`cluster undrain`"));
-    replicas.world.cluster(0).set_drained(false);
+    replicas.world.cluster(0).this_node().set_drained(false);
     replicas.until(5 * P, "it serves", |replicas| replicas.serve_all(&[0]));
 }
 
@@ -62,6 +61,6 @@ async fn the_setting_drains_a_node_from_its_start() {
     let own = async || cluster.health().await.shards.first().and_then(|group| group.member("a").cloned());
     until(async || own().await.is_some()).await;
     assert!(own().await.is_some_and(|own| own.is_drained && own.weight == 0));
-    cluster.set_drained(false);
+    cluster.this_node().set_drained(false);
     assert_eq!(texts.ask("k", vec![append("a")], 60 * S).await.unwrap(), 1);
 }

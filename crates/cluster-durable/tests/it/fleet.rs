@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use cluster_durable::store::{Store, Tables};
 use cluster_durable::{Durable, DurableError, Entity, Settings, Turn};
+use cluster_manager::health::Health;
 use cluster_manager::shards::DurableStats;
-use cluster_manager::{Channel, ClusterConfig, HandlerError, Health, Roster};
-use cluster_testkit::world::name_of;
+use cluster_manager::{Channel, ClusterConfig, HandlerError, Roster};
+use cluster_testkit::internal::name_of;
 use cluster_testkit::{SimStore, StackConfig, StackWorld};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;

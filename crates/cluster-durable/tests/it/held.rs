@@ -9,7 +9,8 @@ use cluster_durable::Settings;
 use cluster_durable::store::{
     self, Commit, Group, Head, Message, Page, Position, Proven, Scans, Selected, Selection, Store, Tables, async_trait,
 };
-use cluster_testkit::{SimStore, StaleServer, StoreCosts};
+use cluster_testkit::SimStore;
+use cluster_testkit::storage::{StaleServer, StoreCosts};
 use futures_util::future::join_all;
 use outside_tools::postgres::Postgres;
 use outside_tools::{sized, skip_without};

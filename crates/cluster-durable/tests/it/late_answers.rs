@@ -92,7 +92,7 @@ fn a_replica_that_is_slow_but_keeps_its_shards_is_named_with_a_remedy_that_works
     assert!(problem.contains(&only) && problem.contains("`cluster drain`"), "{problem}");
     assert_eq!([1, 2].map(|node| replicas.problem(node, "durable_store_slow")), [None, None]);
 
-    replicas.world.cluster(0).set_drained(true);
+    replicas.world.cluster(0).this_node().set_drained(true);
     replicas.until(5 * P, "the others serve", |replicas| replicas.serve_all(&[1, 2]));
     assert_eq!(replicas.failures_during(P).0, 0);
     replicas.audit();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster_durable::DurableError;
 use cluster_durable::store::Tables;
+use cluster_manager::internal::ClusterInternals;
 use outside_tools::sized;
 
 use crate::fleet::{Fleet, MS, S, Step, append};

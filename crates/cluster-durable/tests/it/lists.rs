@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use cluster_durable::store::{self, Bytes, Commit, Head, Selection};
 use cluster_durable::{DurableError, Settings};
-use cluster_manager::pool::encoding::write_message_pack;
-use cluster_testkit::StaleServer;
+use cluster_manager::pool::internal::encoding::write_message_pack;
+use cluster_testkit::storage::StaleServer;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 use serde::Serialize;

@@ -9,7 +9,7 @@ use cluster_durable::store::{
     self, Group, Message, Page, Proven, Scans, Selected, Selection, Store, Tables, async_trait,
 };
 use cluster_durable::{Durable, Entity, Settings, Turn, testing};
-use cluster_manager::layers::{LayerRequest, Layers};
+use cluster_manager::internal::layers::{LayerRequest, Layers};
 use cluster_manager::{Channel, Cluster, HandlerError, Roster};
 use cluster_testkit::SimStore;
 use outside_tools::postgres::Postgres;

@@ -27,7 +27,7 @@ fn before_one_that_advertises(count: usize, address: fn(SocketAddr) -> SocketAdd
     replicas.world = StackWorld::new(config, 1);
     replicas.start(count);
     replicas.settle();
-    advertised.set(address(replicas.world.cluster(0).advertised_addr())).unwrap();
+    advertised.set(address(replicas.world.cluster(0).this_node().advertised_addr())).unwrap();
     replicas
 }
 

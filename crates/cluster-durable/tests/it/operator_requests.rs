@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use cluster_durable::{Channel, Entity, HandlerError, Turn, UnknownFields};
-use cluster_manager::layers::LayerError;
+use cluster_manager::internal::layers::LayerError;
 use cluster_testkit::StoreFault;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster_durable::store::Tables;
-use cluster_manager::layers::{LayerError, LayerRequest, Layers};
-use cluster_testkit::{StaleServer, StoreFault};
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::internal::layers::{LayerError, LayerRequest, Layers};
+use cluster_testkit::StoreFault;
+use cluster_testkit::storage::StaleServer;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -369,7 +371,7 @@ fn a_warning_comes_after_what_keeps_its_node_unready() {
     let mut fleet = Fleet::new();
     fleet.ask("k", &[require("+")]).unwrap_err();
     let cluster = fleet.world.cluster(1).clone();
-    fleet.world.block_on(cluster.set_healthy(false));
+    fleet.world.block_on(cluster.this_node().set_healthy(false));
     assert_eq!(fleet.health(1).diagnose()[0].kind.as_str(), "application_unhealthy");
 }
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use cluster_durable::DurableError;
-use cluster_testkit::{StoreCosts, StoreFault};
+use cluster_testkit::StoreFault;
+use cluster_testkit::storage::StoreCosts;
 use outside_tools::{first_of, sized};
 
 use crate::fleet::{Fleet, MS, S, SHARDS, Step, Texts, append};

@@ -128,7 +128,7 @@ fn nodes_that_never_reach_each_other_name_the_port() {
     replicas.start(1);
     replicas.world.partition(&[0], &[1]);
     assert_eq!(one_side_serves(&mut replicas, &[0], &[1]), Ok(()));
-    let port = replicas.world.cluster(0).advertised_addr().port();
+    let port = replicas.world.cluster(0).this_node().advertised_addr().port();
     for (node, other) in [(0, "n001"), (1, "n000")] {
         let problem = replicas.problem(node, "durable_nodes_apart").unwrap();
         assert!(problem.contains(&format!("UDP and TCP port {port}")) && problem.contains(other), "{problem}");

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use cluster_durable::Settings;
 use cluster_durable::store::{self, Now, Options, Store, StoreError, StoreErrorKind};
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use futures_util::future::try_join_all;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;

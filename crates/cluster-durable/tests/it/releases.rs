@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cluster_durable::store::{self, Arbiter, Commit, Store as _};
 use cluster_durable::{Channel, Durable, DurableError, Entity, HandlerError, Settings, Turn};
-use cluster_manager::layers::{LayerError, LayerRequest, Layers};
+use cluster_manager::internal::layers::{LayerError, LayerRequest, Layers};
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 use serde::de::DeserializeOwned;

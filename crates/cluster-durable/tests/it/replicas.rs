@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use cluster_durable::store::{Arbiter, Store, Tables};
 use cluster_durable::{Durable, DurableError, Entity, Settings, Turn};
-use cluster_manager::{Channel, Cluster, HandlerError, Health};
+use cluster_manager::health::Health;
+use cluster_manager::{Channel, Cluster, HandlerError};
 use cluster_testkit::{SimStore, StackConfig, StackWorld};
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;

@@ -105,7 +105,7 @@ async fn a_member_that_asks_as_0_9_0_does_gets_no_key() {
     let (Node { cluster, .. }, _admin, _dir) = &troubled(Role::Operate).await;
     let status = |layer: &str| Request::of(&AskStatus(layer.into()), 60 * S);
     for request in [Request::of(&Examine, 60 * S), status("durable"), status("other")] {
-        let request = request.unwrap().with_headers(cluster_admin::calls::headers());
+        let request = request.unwrap().with_headers(cluster_admin::internal::calls::headers());
         let reply = Messenger::call(cluster, cluster.node(), request).await.unwrap();
         let text = String::from_utf8_lossy(&reply.body);
         assert!(!text.contains(SECRET) && text.contains("durable_key_fails"), "{text}");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster_durable::store::{
     self, Commit, Group, Heartbeat, Lookup, Message, Now, Position, Receipt, Selection, Store, check_conformance,
 };
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use outside_tools::postgres::Postgres;
 use outside_tools::skip_without;
 

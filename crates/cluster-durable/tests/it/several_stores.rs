@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use cluster_durable::store::{Arbiter, Tables};
 use cluster_durable::{Durable, Settings, StoreReadiness};
-use cluster_manager::{Health, Roster};
+use cluster_manager::Roster;
+use cluster_manager::health::Health;
 use cluster_testkit::{SimStore, StackConfig, StackWorld, StoreFault};
 use futures_util::future::join_all;
 

@@ -1,7 +1,7 @@
 //! A replica or a former primary answers reads, in simulated worlds.
 
 use cluster_durable::store::Tables;
-use cluster_testkit::StaleServer;
+use cluster_testkit::storage::StaleServer;
 
 use crate::fleet::{Fleet, S, Step, append};
 

@@ -7,8 +7,9 @@ use std::{fs, io};
 use cluster_durable::store::{
     self, Bytes, Commit, Found, Group, Lookup, Message, Now, Position, Scan, Scans, Store, Tables, check_conformance,
 };
-use cluster_manager::pool::display_chain;
-use cluster_testkit::{SimStore, StaleServer};
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_testkit::SimStore;
+use cluster_testkit::storage::StaleServer;
 use futures_util::future::try_join_all;
 
 use crate::fleet::LATENCY;

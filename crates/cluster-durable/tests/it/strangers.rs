@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cluster_durable::Durable;
 use cluster_durable::store::{Store as _, Tables};
+use cluster_manager::internal::ClusterInternals;
 use cluster_sites::internal::Bug;
 use cluster_testkit::{SimStore, StoreFault};
 use futures_util::future::join_all;
@@ -297,12 +298,19 @@ fn health_names_a_stranger_on_both_sides_until_it_stops() {
     let (mut replicas, _copy) = with_preview();
     replicas.world.run_for(P + S);
     for (node, other) in [(0, PREVIEW), (1, PREVIEW), (PREVIEW, 0)] {
-        let named = format!("{} at {}", replicas.world.name(other), replicas.world.cluster(other).advertised_addr());
+        let named = format!(
+            "{} at {}",
+            replicas.world.name(other),
+            replicas.world.cluster(other).this_node().advertised_addr()
+        );
         let problem = replicas.problem(node, STRANGER).unwrap();
         assert!(problem.contains(&named) && replicas.health(node).is_ready(), "{problem}");
     }
-    let preview =
-        format!("{} at {} serves", replicas.world.name(PREVIEW), replicas.world.cluster(PREVIEW).advertised_addr());
+    let preview = format!(
+        "{} at {} serves",
+        replicas.world.name(PREVIEW),
+        replicas.world.cluster(PREVIEW).this_node().advertised_addr()
+    );
     assert_eq!(log.text().matches(&preview).count(), 2, "each of production's replicas logs it once");
     replicas.stop(&[PREVIEW]);
     replicas.world.run_for(P + S);

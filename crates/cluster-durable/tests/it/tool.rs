@@ -90,7 +90,7 @@ async fn contents(url: &str, name: &str) -> Option<(u32, Vec<Option<store::Bytes
     for message in &mut messages {
         assert_eq!(
             std::mem::take(&mut message.position.shard),
-            cluster_manager::shards::shard_of(message.key.as_bytes(), group.shards)
+            cluster_manager::internal::shards::shard_of(message.key.as_bytes(), group.shards)
         );
     }
     Some((version, bodies(&*store, group, &lookups).await.unwrap(), messages))

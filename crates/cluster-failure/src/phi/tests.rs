@@ -247,7 +247,7 @@ proptest! {
 }
 
 /// Normal deviates (Box and Muller) from a counter-based seed.
-struct Normal(cluster_types::seed::Rng);
+struct Normal(cluster_types::Rng);
 
 impl Normal {
     fn new(seed: u64) -> Self {

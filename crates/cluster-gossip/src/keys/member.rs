@@ -103,28 +103,6 @@ impl MemberKeys {
         from_prefix.take_while(move |(key, _)| key.starts_with(prefix))
     }
 
-    /// These keys after `edits`, as a later version.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn edited(&self, version: u64, edits: &[Edit]) -> Self {
-        let mut next = Self { version, ..self.clone() };
-        for edit @ (key, value) in edits {
-            let former = match value {
-                Some(value) => next.entries.insert_cow(Arc::clone(key), value.clone()),
-                None => next.entries.remove_cow(key),
-            };
-            next.size += value.as_ref().map_or(0, |_| size_of_edit(edit));
-            next.size -= former.map_or(0, |former| KEY_OVERHEAD + key.len() + former.len());
-        }
-        // A step from nothing does not name the keys that came and went on the way.
-        if self.version > 0 {
-            let mut keys = Vec::from_iter(edits.iter().map(|(key, _)| Arc::clone(key)));
-            keys.sort_unstable();
-            next.remember(self.version, Step { to: version, keys: keys.into() });
-        }
-        next
-    }
-
     fn remember(&mut self, from: u64, step: Step) {
         self.history_len += step.len();
         self.history.insert_cow(from, step);
@@ -159,12 +137,6 @@ impl MemberKeys {
         Some(std::iter::successors(Some(first), |step| self.history.get(&step.to).filter(|next| next.to > step.to)))
     }
 
-    /// The keys that may differ from those of `before`, with repeats. `None` if any may.
-    #[doc(hidden)]
-    pub fn keys_changed_since(&self, before: &Self) -> Option<impl Iterator<Item = &str>> {
-        Some(self.steps_since(before)?.flat_map(|step| step.keys.iter().map(|key| &**key)))
-    }
-
     /// The edits under `prefix` that turn `before`, an earlier version of the same life, into this one. In order.
     pub(super) fn difference(&self, before: &Self, prefix: &str) -> Vec<Edit> {
         let under_prefix = || self.entries_under(prefix).chain(before.entries_under(prefix)).map(|(key, _)| key);
@@ -184,6 +156,41 @@ impl MemberKeys {
 impl fmt::Debug for MemberKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} keys of life {} at version {}", self.entries.len(), self.life, self.version)
+    }
+}
+
+/// What sibling crates need of [`MemberKeys`].
+pub trait MemberKeysInternals {
+    /// These keys after `edits`, as a later version.
+    #[must_use]
+    fn edited(&self, version: u64, edits: &[Edit]) -> Self;
+
+    /// The keys that may differ from those of `before`, with repeats. `None` if any may.
+    fn keys_changed_since(&self, before: &Self) -> Option<impl Iterator<Item = &str>>;
+}
+
+impl MemberKeysInternals for MemberKeys {
+    fn edited(&self, version: u64, edits: &[Edit]) -> Self {
+        let mut next = Self { version, ..self.clone() };
+        for edit @ (key, value) in edits {
+            let former = match value {
+                Some(value) => next.entries.insert_cow(Arc::clone(key), value.clone()),
+                None => next.entries.remove_cow(key),
+            };
+            next.size += value.as_ref().map_or(0, |_| size_of_edit(edit));
+            next.size -= former.map_or(0, |former| KEY_OVERHEAD + key.len() + former.len());
+        }
+        // A step from nothing does not name the keys that came and went on the way.
+        if self.version > 0 {
+            let mut keys = Vec::from_iter(edits.iter().map(|(key, _)| Arc::clone(key)));
+            keys.sort_unstable();
+            next.remember(self.version, Step { to: version, keys: keys.into() });
+        }
+        next
+    }
+
+    fn keys_changed_since(&self, before: &Self) -> Option<impl Iterator<Item = &str>> {
+        Some(self.steps_since(before)?.flat_map(|step| step.keys.iter().map(|key| &**key)))
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cluster_types::NodeId;
 
 use super::digest::{Digest, HashFn};
-use super::member::{Edit, MemberKeys};
+use super::member::{Edit, MemberKeys, MemberKeysInternals};
 use super::wire::Offer;
 use crate::seal::{Checked, Proof, Seal};
 use crate::wire::bytes_of;

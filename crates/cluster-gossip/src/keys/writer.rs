@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_types::{Blame, Blamed, Instant, Life};
 
-use super::member::{Edit, MemberKeys};
+use super::member::{Edit, MemberKeys, MemberKeysInternals};
 use super::{KEY_LEN_MAX, KEY_OVERHEAD, MEMBER_SIZE_MAX, VALUE_LEN_MAX};
 
 /// Every member checks a signature for each published version, so a writer publishes ten a second at most.

@@ -15,8 +15,7 @@ mod stand_ins;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_types::seed::Rng;
-use cluster_types::{ClusterName, Instant, NodeId, Seed};
+use cluster_types::{ClusterName, Instant, NodeId, Rng, Seed};
 
 use super::ProbePlan;
 use super::ring::{Place, Ring, rings_of};

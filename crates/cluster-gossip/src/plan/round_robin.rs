@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_types::seed::Rng;
-use cluster_types::{Instant, NodeId, Seed};
+use cluster_types::{Instant, NodeId, Rng, Seed};
 
 use super::ProbePlan;
 use crate::config::bounded_interval;

@@ -11,8 +11,7 @@ pub(super) mod timers;
 use std::sync::Arc;
 
 use cluster_failure::LocalHealth;
-use cluster_types::seed::Rng;
-use cluster_types::{Claim, Instant, Metadata, Seed};
+use cluster_types::{Claim, Instant, Metadata, Rng, Seed};
 
 use super::known::clocks::WallClock;
 use super::known::exits::Exits;

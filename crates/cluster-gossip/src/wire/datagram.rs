@@ -18,7 +18,7 @@ use crate::proof::Proof;
 use crate::user_broadcasts::{BROADCAST_LEN_MAX, Broadcast, BroadcastId};
 
 /// The most updates in one datagram. The count is written as one byte.
-pub const UPDATES_MAX: usize = 20;
+pub(crate) const UPDATES_MAX: usize = 20;
 
 /// The longest unsigned broadcast on the wire: its length, a 64-byte name with its length, two numbers of at most 10
 /// bytes, and the payload with its length.
@@ -305,7 +305,7 @@ impl DatagramWriter {
 
     fn len(&self) -> usize {
         // A postcard length below 128 takes one byte: one for each of the two lists.
-        cluster_types::envelope::HEADER_LEN
+        cluster_types::internal::envelope::HEADER_LEN
             + self.head.len()
             + 2
             + self.updates.len()

@@ -13,19 +13,19 @@ use super::{Read, WireError, body, body_and_rest, bytes_of, put, put_sized};
 use crate::proof::{CERTIFICATE_LEN_MAX, CertificateTag};
 
 /// Metadata of up to this many bytes is included in lists of members. Longer metadata is fetched separately.
-pub const INLINE_METADATA_MAX: usize = 512;
+pub(crate) const INLINE_METADATA_MAX: usize = 512;
 
 /// Up to this many members, the whole view is sent at once: the buckets alone are as long as thirty entries.
-pub const WHOLE_MAX: usize = 32;
+pub(crate) const WHOLE_MAX: usize = 32;
 
 /// How many members' metadata one request may ask for.
-pub const BODIES_MAX: usize = 1_024;
+pub(crate) const BODIES_MAX: usize = 1_024;
 
 /// How many bytes of metadata one answer contains, unless the first member's is longer.
-pub const BODIES_LEN_MAX: usize = 256 * 1_024;
+pub(crate) const BODIES_LEN_MAX: usize = 256 * 1_024;
 
 /// How long a list of members may be, in bytes, unless a single bucket is longer. Longer lists are sent in pages.
-pub const PAGE_LEN_MAX: usize = 256 * 1_024;
+pub(crate) const PAGE_LEN_MAX: usize = 256 * 1_024;
 
 /// A member in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,7 +105,7 @@ const HELD: u16 = 45;
 const PAGE: u16 = 46;
 
 /// How many certificates one request may ask for.
-pub const CERTIFICATES_MAX: usize = 16;
+pub(crate) const CERTIFICATES_MAX: usize = 16;
 
 /// In lists, each entry has its length in front.
 #[derive(Deserialize)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_gossip::wire::DatagramKind::{Gossip, Nack, PingReq};
+use cluster_gossip::internal::wire::DatagramKind::{Gossip, Nack, PingReq};
 use cluster_types::State;
 
 use crate::hand::{Hand, alive, ms, node, raised};
@@ -107,7 +107,7 @@ fn a_helper_that_got_no_answer_seconds_the_next_accusation() {
         hand.pass(ms(300), &OTHERS);
         let sent = hand.sent();
         assert_eq!(sent.iter().filter(|(to, d)| to == "a" && d.kind == Nack && d.seq == 7).count(), 1);
-        let votes = |sent: &[(String, cluster_gossip::wire::Datagram)]| {
+        let votes = |sent: &[(String, cluster_gossip::internal::wire::Datagram)]| {
             let votes = sent.iter().flat_map(|(_, d)| &d.updates).filter_map(|update| update.vote.as_ref());
             votes.filter(|vote| vote.accuser == node("m")).count()
         };

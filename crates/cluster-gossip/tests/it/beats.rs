@@ -1,8 +1,8 @@
 //! Rhythm and health: overdue members, unhealthy applications, repeated pings, and probing accused members.
 
 use cluster_gossip::Output;
-use cluster_gossip::wire::DatagramKind::{Ack, Gossip, Ping, PingReq, Relayed};
-use cluster_gossip::wire::{Datagram, DatagramWriter};
+use cluster_gossip::internal::wire::DatagramKind::{Ack, Gossip, Ping, PingReq, Relayed};
+use cluster_gossip::internal::wire::{Datagram, DatagramWriter};
 use cluster_types::{Accusation, EventKind, Evidence, HealthFault, State};
 
 use crate::hand::{Hand, alive, ms, node};

@@ -1,7 +1,7 @@
 //! Missing metadata: which node is asked for it, how often, and when a newcomer is introduced.
 
 use cluster_gossip::Output;
-use cluster_gossip::wire::{Answer, Entry, Request, Update};
+use cluster_gossip::internal::wire::{Answer, Entry, Request, Update};
 use cluster_types::{Claim, Life, Metadata, NodeId, State};
 
 use crate::hand::{Hand, alive, ms, node, state};

@@ -1,6 +1,6 @@
 //! Comparing views: what it costs when they are equal, and that they are equal afterwards if they were not.
 
-use cluster_gossip::wire::{Answer, Request};
+use cluster_gossip::internal::wire::{Answer, Request};
 use cluster_gossip::{ForgetError, Output, PeerInfo, Swim, SwimConfig};
 use cluster_types::{Claim, Instant, Metadata, NodeId, Seed, State};
 use proptest::prelude::*;
@@ -15,8 +15,8 @@ fn core(own: &str, other: &str, claims: &[Claim]) -> Swim {
     let mut swim = Swim::new(SwimConfig::lan(), &cluster, alive(own), Metadata::default(), BOOT_MS, Seed::new(5), now);
     swim.handle_link_up(now, PeerInfo::from(&alive(other)));
     for claim in std::iter::once(&alive(other)).chain(claims) {
-        let entry = cluster_gossip::wire::Entry {
-            update: cluster_gossip::wire::Update::unproven(claim.clone()),
+        let entry = cluster_gossip::internal::wire::Entry {
+            update: cluster_gossip::internal::wire::Update::unproven(claim.clone()),
             metadata: None,
             gone_for: std::time::Duration::ZERO,
         };
@@ -107,8 +107,8 @@ fn a_small_difference_between_large_views_costs_little() {
     let whole = Answer::Entries(
         claims(300)
             .into_iter()
-            .map(|claim| cluster_gossip::wire::Entry {
-                update: cluster_gossip::wire::Update::unproven(claim),
+            .map(|claim| cluster_gossip::internal::wire::Entry {
+                update: cluster_gossip::internal::wire::Update::unproven(claim),
                 metadata: None,
                 gone_for: std::time::Duration::ZERO,
             })

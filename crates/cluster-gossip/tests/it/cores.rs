@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_gossip::wire::{Datagram, DatagramKind, Request};
+use cluster_gossip::internal::wire::{Datagram, DatagramKind, Request};
 use cluster_gossip::{Output, PeerInfo, Statement, Swim, SwimConfig};
 use cluster_types::{Claim, Instant, Metadata, NodeId, Seed, State};
 

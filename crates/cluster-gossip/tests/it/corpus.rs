@@ -12,9 +12,9 @@ fn corpus(target: &str) -> Vec<(PathBuf, Vec<u8>)> {
 fn the_committed_corpus_breaks_nothing() {
     type Target = (&'static str, fn(&[u8]));
     let targets: [Target; 3] = [
-        ("datagram", cluster_gossip::fuzzing::datagram),
-        ("exchange", cluster_gossip::fuzzing::exchange),
-        ("core", cluster_gossip::fuzzing::core),
+        ("datagram", cluster_gossip::internal::fuzzing::datagram),
+        ("exchange", cluster_gossip::internal::fuzzing::exchange),
+        ("core", cluster_gossip::internal::fuzzing::core),
     ];
     for (name, target) in targets {
         let inputs = corpus(name);
@@ -29,8 +29,8 @@ proptest::proptest! {
     /// The inputs that a fuzzer would try first.
     #[test]
     fn no_script_breaks_a_core(bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..600)) {
-        cluster_gossip::fuzzing::core(&bytes);
-        cluster_gossip::fuzzing::exchange(&bytes);
-        cluster_gossip::fuzzing::datagram(&bytes);
+        cluster_gossip::internal::fuzzing::core(&bytes);
+        cluster_gossip::internal::fuzzing::exchange(&bytes);
+        cluster_gossip::internal::fuzzing::datagram(&bytes);
     }
 }

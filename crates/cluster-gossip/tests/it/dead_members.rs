@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cluster_gossip::Output;
-use cluster_gossip::wire::DatagramKind::Gossip;
+use cluster_gossip::internal::wire::DatagramKind::Gossip;
 use cluster_types::limits::MEMBERS_MAX;
 use cluster_types::{Claim, EventKind, Life, State};
 

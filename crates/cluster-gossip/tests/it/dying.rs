@@ -1,8 +1,8 @@
 //! What kernels report about processes, and what the core concludes from it.
 
 use cluster_failure::{LifelineEnd, PortProbe};
-use cluster_gossip::wire::{Datagram, DatagramKind, Update, Vote};
-use cluster_gossip::{Output, Statement};
+use cluster_gossip::internal::wire::{Datagram, DatagramKind, Update};
+use cluster_gossip::{Output, Statement, Vote};
 use cluster_types::{Accusation, Claim, Evidence, Finding, Life, NodeId, State};
 
 use crate::hand::{Hand, alive, ms, node, raised, state};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cluster_failure::{LifelineEnd, PortProbe};
-use cluster_gossip::views::ViewBatcher;
-use cluster_gossip::wire::{DatagramKind, DatagramWriter};
+use cluster_gossip::internal::ViewBatcher;
+use cluster_gossip::internal::wire::{DatagramKind, DatagramWriter};
 use cluster_gossip::{HealthChecker, HealthConfig, Prejoined, ProbePlan, RingPlan, RoundRobinPlan, Swim, SwimConfig};
 use cluster_types::{Instant, Seed};
 

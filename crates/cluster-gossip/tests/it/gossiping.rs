@@ -1,9 +1,9 @@
 //! When news is sent, how often, and to which members.
 
 use cluster_failure::{LifelineEnd, PortProbe};
-use cluster_gossip::wire::DatagramKind::{Gossip, Nack, Ping, PingReq};
-use cluster_gossip::wire::{Update, Vote};
-use cluster_gossip::{NoSeal, Output};
+use cluster_gossip::internal::wire::DatagramKind::{Gossip, Nack, Ping, PingReq};
+use cluster_gossip::internal::wire::Update;
+use cluster_gossip::{NoSeal, Output, Vote};
 use cluster_types::{Accusation, Finding, State};
 
 use crate::hand::{Hand, alive, ms, node, raised, state};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_gossip::wire::{Datagram, DatagramKind, DatagramWriter, Update, Vote};
-use cluster_gossip::{Grounds, NoSeal, Output, PeerInfo, Seal, Statement, Swim, SwimConfig};
+use cluster_gossip::internal::wire::{Datagram, DatagramKind, DatagramWriter, Update};
+use cluster_gossip::{Grounds, NoSeal, Output, PeerInfo, Seal, Statement, Swim, SwimConfig, Vote};
 use cluster_types::{Claim, Incarnation, Instant, Life, Metadata, NodeId, Seed, State};
 
 pub(crate) const BOOT_MS: u64 = 1_795_000_000_000;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_gossip::wire::DatagramKind::{Ack, Gossip, Nack, Ping, PingReq, Relayed};
+use cluster_gossip::internal::wire::DatagramKind::{Ack, Gossip, Nack, Ping, PingReq, Relayed};
 use cluster_types::State;
 
 use crate::hand::{Hand, alive, ms, node, raised, state};

@@ -5,7 +5,8 @@ mod swarm;
 
 use std::time::Duration;
 
-use cluster_gossip::keys::{Cursor, Item, KeyBatch, KeyError, KeyTable, Lack, Message, Offer, Part, Replica, Writer};
+use cluster_gossip::internal::keys::{Cursor, Item, KeyTable, Message, Offer, Part, Replica, Writer};
+use cluster_gossip::member_keys::{KeyBatch, KeyError, Lack};
 use cluster_types::{Instant, Life};
 use proptest::prelude::*;
 

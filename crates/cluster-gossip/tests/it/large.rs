@@ -1,8 +1,7 @@
 //! One node of three hundred, which is linked to its neighbours only.
 
-use cluster_gossip::swim::Prejoined;
-use cluster_gossip::wire::DatagramKind::{Nack, Ping, PingReq};
-use cluster_gossip::{MajorityStanding, Output, Probing, SwimConfig};
+use cluster_gossip::internal::wire::DatagramKind::{Nack, Ping, PingReq};
+use cluster_gossip::{MajorityStanding, Output, Prejoined, Probing, SwimConfig};
 use cluster_types::{Instant, Seed, State};
 
 use crate::hand::{BOOT_MS, Hand, Log, alive, ms, node, raised, state};

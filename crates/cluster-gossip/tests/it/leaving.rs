@@ -1,7 +1,6 @@
 //! A leave that crosses the node's own join.
 
-use cluster_gossip::Output;
-use cluster_gossip::swim::LeaveProgress;
+use cluster_gossip::{LeaveProgress, Output};
 use cluster_types::{Metadata, State};
 
 use crate::cores::{Cores, info};

@@ -2,10 +2,9 @@
 
 use std::net::SocketAddr;
 
-use cluster_gossip::swim::SwimStats;
-use cluster_gossip::user_broadcasts::{BROADCAST_LEN_MAX, BROADCASTS_MAX};
-use cluster_gossip::wire::{DatagramKind, DatagramWriter};
-use cluster_gossip::{Broadcast, BroadcastError, Output, SwimConfig};
+use cluster_gossip::internal::wire::{DatagramKind, DatagramWriter};
+use cluster_gossip::internal::{BROADCASTS_MAX, Broadcast};
+use cluster_gossip::{BROADCAST_LEN_MAX, BroadcastError, Output, SwimConfig, SwimStats};
 use cluster_types::{Claim, Life};
 
 use crate::hand::{BOOT_MS, Hand, alive, ms, node, raised};
@@ -40,7 +39,7 @@ fn broadcasts_beyond_their_limit_are_counted() {
     assert_eq!(stats(&hand).broadcasts_over_limit, 1);
     // A received broadcast replaces one that was sent already.
     let mut writer = DatagramWriter::new(DatagramKind::Gossip, 0, None);
-    let id = cluster_gossip::user_broadcasts::BroadcastId { origin: node("a"), life: alive("a").life, seq: 1 };
+    let id = cluster_gossip::internal::BroadcastId { origin: node("a"), life: alive("a").life, seq: 1 };
     assert!(writer.push_broadcast(&Broadcast { id, payload: b"y".as_slice().into() }, None));
     hand.swim.handle_datagram(hand.now, &node("a"), &writer.finish());
     assert!(hand.read().iter().any(|output| matches!(output, Output::Broadcast { .. })), "its owner hears it");

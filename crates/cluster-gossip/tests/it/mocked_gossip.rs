@@ -6,11 +6,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_failure::detector::MockFailureDetector;
-use cluster_gossip::plan::MockProbePlan;
-use cluster_gossip::wire::DatagramKind::{Ack, Gossip, Ping, PingReq};
-use cluster_gossip::wire::{Datagram, DatagramKind, DatagramWriter, Update};
-use cluster_gossip::{HealthChecker, Output, PeerInfo, SharedNodeRegistry, Statement, Swim, SwimConfig};
+use cluster_failure::MockFailureDetector;
+use cluster_gossip::internal::wire::DatagramKind::{Ack, Gossip, Ping, PingReq};
+use cluster_gossip::internal::wire::{Datagram, DatagramKind, DatagramWriter, Update};
+use cluster_gossip::{HealthChecker, MockProbePlan, Output, PeerInfo, SharedNodeRegistry, Statement, Swim, SwimConfig};
 use cluster_types::{Accusation, Claim, EventKind, HealthFault, Incarnation, Instant, Life, Metadata, NodeId, Seed};
 
 const BOOT_MS: u64 = 1_795_000_000_000;

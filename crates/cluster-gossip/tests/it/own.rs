@@ -14,7 +14,9 @@ fn refuted_with(hand: &mut Hand) -> Option<Claim> {
 
 /// The members that are sent this claim, in order.
 fn told_of(hand: &mut Hand, claim: &Claim) -> Vec<String> {
-    let says = |datagram: &cluster_gossip::wire::Datagram| datagram.updates.iter().any(|update| update.claim == *claim);
+    let says = |datagram: &cluster_gossip::internal::wire::Datagram| {
+        datagram.updates.iter().any(|update| update.claim == *claim)
+    };
     hand.sent().into_iter().filter(|(_, datagram)| says(datagram)).map(|(to, _)| to).collect()
 }
 

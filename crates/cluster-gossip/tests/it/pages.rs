@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_gossip::wire::{Answer, Entry, Request, Update};
+use cluster_gossip::internal::wire::{Answer, Entry, Request, Update};
 use cluster_gossip::{Output, Swim};
 use cluster_types::{Claim, Instant};
 

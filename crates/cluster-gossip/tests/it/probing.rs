@@ -1,7 +1,7 @@
 //! Probe rounds: direct, through helpers and over a stream; helping others; and what a gap changes.
 
-use cluster_gossip::wire::DatagramKind::{Ack, Gossip, Nack, Ping, PingReq, Relayed};
-use cluster_gossip::wire::{Datagram, DatagramKind, Request};
+use cluster_gossip::internal::wire::DatagramKind::{Ack, Gossip, Nack, Ping, PingReq, Relayed};
+use cluster_gossip::internal::wire::{Datagram, DatagramKind, Request};
 use cluster_gossip::{Output, Statement};
 use cluster_types::{Accusation, Instant, State};
 

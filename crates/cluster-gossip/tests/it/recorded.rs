@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use cluster_gossip::Broadcast;
-use cluster_gossip::seal::{CertificateTag, Proof, statement_of, statement_of_broadcast, statement_of_vote};
-use cluster_gossip::user_broadcasts::BroadcastId;
-use cluster_gossip::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Read, Request, Update, Vote};
+use cluster_gossip::internal::seal::{statement_of, statement_of_broadcast, statement_of_vote};
+use cluster_gossip::internal::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Read, Request, Update};
+use cluster_gossip::internal::{Broadcast, BroadcastId};
+use cluster_gossip::{CertificateTag, Proof, Vote};
 use cluster_types::{Claim, Facts, Features, Incarnation, Life, Metadata, State};
 
 use crate::hand::{ms, node};

@@ -1,6 +1,6 @@
 //! What a node records of itself and of others, and what it lists for them.
 
-use cluster_gossip::wire::{Answer, DatagramKind, DatagramWriter, Entry, Request, Update};
+use cluster_gossip::internal::wire::{Answer, DatagramKind, DatagramWriter, Entry, Request, Update};
 use cluster_gossip::{Output, PeerInfo};
 use cluster_types::{Claim, EventKind, Life, Metadata, State};
 

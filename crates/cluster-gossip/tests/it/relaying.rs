@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use cluster_gossip::Output;
-use cluster_gossip::wire::Datagram;
-use cluster_gossip::wire::DatagramKind::{Gossip, Ping, PingReq};
+use cluster_gossip::internal::wire::Datagram;
+use cluster_gossip::internal::wire::DatagramKind::{Gossip, Ping, PingReq};
 use cluster_types::State;
 
 use crate::hand::{Hand, Log, alive, ms, raised, state};

@@ -1,7 +1,7 @@
 //! Rules that hold for many inputs: verdicts, merging, and that no input makes the core spin or panic.
 
 use cluster_gossip::PeerInfo;
-use cluster_gossip::wire::DatagramKind;
+use cluster_gossip::internal::wire::DatagramKind;
 use cluster_types::{Claim, Incarnation, State};
 use proptest::prelude::*;
 
@@ -59,7 +59,7 @@ fn a_thousand_claims_a_second_are_relayed_at_the_pace_of_the_tick() {
 
 #[test]
 fn a_list_longer_than_a_view_fills_it_and_no_more_and_its_sender_is_known() {
-    use cluster_gossip::wire::{Entry, Request, Update};
+    use cluster_gossip::internal::wire::{Entry, Request, Update};
     let mut hand = Hand::with(&["a"]);
     let entry = |i: usize| {
         let claim = Claim { node: node(&format!("x{i}")), ..alive("x") };
@@ -120,7 +120,9 @@ fn a_verdict_about_a_recently_heard_member_is_treated_as_a_suspicion() {
     hand.hear("b", &[state(alive("x"), State::Failed), state(alive("y"), State::Failed)]);
     let outputs = hand.sent();
     let told = |to: &str| {
-        let about = |u: &cluster_gossip::wire::Update| u.claim.node.as_str() == "x" && u.claim.state == State::Suspect;
+        let about = |u: &cluster_gossip::internal::wire::Update| {
+            u.claim.node.as_str() == "x" && u.claim.state == State::Suspect
+        };
         outputs.iter().any(|(peer, datagram)| peer == to && datagram.updates.iter().any(about))
     };
     assert!(told("x"), "the one that can refute it hears of it");

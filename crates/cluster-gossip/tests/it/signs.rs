@@ -1,7 +1,7 @@
 //! What a datagram says about its sender: that it is deaf, and what its clock shows.
 
 use cluster_gossip::PeerInfo;
-use cluster_gossip::wire::{DatagramKind, DatagramWriter, Request};
+use cluster_gossip::internal::wire::{DatagramKind, DatagramWriter, Request};
 
 use crate::hand::{BOOT_MS, Hand, alive, ms, node};
 

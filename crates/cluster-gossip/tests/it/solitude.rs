@@ -1,7 +1,7 @@
 //! Hearing no other member at all: what a node concludes, whom it tells, and what it withdraws.
 
-use cluster_gossip::wire::Datagram;
-use cluster_gossip::wire::DatagramKind::{Gossip, Ping};
+use cluster_gossip::internal::wire::Datagram;
+use cluster_gossip::internal::wire::DatagramKind::{Gossip, Ping};
 use cluster_gossip::{NoSeal, Output, SwimConfig};
 use cluster_types::{Claim, Life, State};
 

@@ -1,7 +1,7 @@
 //! A node's own standing: what it asks for, and what ends and restores it.
 
 use cluster_gossip::MajorityStanding;
-use cluster_gossip::wire::DatagramKind::{Ack, Ping};
+use cluster_gossip::internal::wire::DatagramKind::{Ack, Ping};
 use cluster_types::{Claim, Life, NodeId, State};
 
 use crate::hand::{Hand, alive, ms, node, raised, state};

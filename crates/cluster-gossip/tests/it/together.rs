@@ -1,9 +1,8 @@
 //! What cores do together: joining, gossiping, leaving, and agreeing that a member is gone.
 
-use cluster_gossip::Output;
-use cluster_gossip::swim::LeaveProgress;
-use cluster_gossip::wire::DatagramKind::{Gossip, Leave, LeaveAck, Ping};
-use cluster_gossip::wire::Request;
+use cluster_gossip::internal::wire::DatagramKind::{Gossip, Leave, LeaveAck, Ping};
+use cluster_gossip::internal::wire::Request;
+use cluster_gossip::{LeaveProgress, Output};
 use cluster_types::{Incarnation, Instant, Metadata, State};
 
 use crate::cores::{Cores, info, metadata};
@@ -323,8 +322,8 @@ fn stale_claims_are_corrected_when_the_sender_would_still_act_on_them() {
 #[test]
 fn a_join_request_on_behalf_of_another_node_is_refused() {
     let mut cores = Cores::met(&["a", "b"]);
-    let entry = cluster_gossip::wire::Entry {
-        update: cluster_gossip::wire::Update::unproven(alive("x")),
+    let entry = cluster_gossip::internal::wire::Entry {
+        update: cluster_gossip::internal::wire::Update::unproven(alive("x")),
         metadata: None,
         gone_for: ms(0),
     };

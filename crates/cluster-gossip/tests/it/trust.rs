@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_gossip::seal::{CertificateTag, Checked, Proof, statement_of, statement_of_vote};
-use cluster_gossip::wire::{Answer, DatagramKind, Entry, Request, Update, Vote};
-use cluster_gossip::{PeerInfo, Seal};
+use cluster_gossip::internal::seal::{statement_of, statement_of_vote};
+use cluster_gossip::internal::wire::{Answer, DatagramKind, Entry, Request, Update};
+use cluster_gossip::{CertificateTag, Checked, PeerInfo, Proof, Seal, Vote};
 use cluster_types::{Claim, Incarnation, Life, Metadata, NodeId, State};
 
 use crate::hand::{Hand, alive, ms, node, raised, state};

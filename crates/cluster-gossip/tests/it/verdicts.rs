@@ -1,6 +1,6 @@
 //! When exactly a verdict is due, and when the verdicts of others are believed.
 
-use cluster_gossip::wire::DatagramKind::PingReq;
+use cluster_gossip::internal::wire::DatagramKind::PingReq;
 use cluster_types::State;
 
 use crate::hand::{Hand, alive, ms, node, raised, state};

@@ -1,7 +1,7 @@
 //! Nodes of several versions: what a later version adds is skipped if it is not known, and passed on if it is a fact.
 
 use cluster_gossip::PeerInfo;
-use cluster_gossip::wire::{Answer, Datagram, DatagramKind, Entry, Read, Request, Update};
+use cluster_gossip::internal::wire::{Answer, Datagram, DatagramKind, Entry, Read, Request, Update};
 use cluster_types::{Claim, Envelope, Facts, Features, Life, State};
 
 use crate::hand::{Hand, alive, ms, node, raised, state};

@@ -1,6 +1,7 @@
 //! Changes of the view in batches, and the ids of views.
 
-use cluster_gossip::views::{ViewBatcher, ViewId};
+use cluster_gossip::ViewId;
+use cluster_gossip::internal::ViewBatcher;
 use cluster_types::State::{Alive, Away, Failed, Left, Suspect};
 use cluster_types::{Claim, Instant, Life, NodeId, State};
 

@@ -9,8 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cluster_grpc::{ClientChannel, Services, client_channel, serve};
-use cluster_manager::pool::Policy;
-use cluster_manager::pool::client::AvoidReason;
+use cluster_manager::pool::client::{AvoidReason, Policy};
 use cluster_manager::{Cluster, ConnectionConfig, ConnectionManager};
 use cluster_testkit::TestNet;
 use futures_util::{StreamExt, stream};

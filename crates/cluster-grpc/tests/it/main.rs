@@ -12,6 +12,7 @@ mod waits;
 mod watches;
 
 use cluster_grpc::Services;
+use cluster_manager::internal::ClusterInternals;
 use cluster_manager::{Authority, Channel, Cluster, Headers, NodeId};
 
 use crate::waits::{TIMEOUT, meet};

@@ -29,7 +29,7 @@ async fn a_unary_call_ends_beside_five_hundred_open_ones_and_twenty_that_nobody_
         unread.push(in_time("a call", client.clone().server_streaming_echo(said(1 << 20))).await.expect("it opens"));
     }
     let arrived = async {
-        while a.links(cluster_manager::pool::LinkClass::Data)[0].bytes().1 < 20 << 20 {
+        while a.links().of_class(cluster_manager::pool::transport::LinkClass::Data)[0].bytes().1 < 20 << 20 {
             tokio::task::yield_now().await;
         }
     };

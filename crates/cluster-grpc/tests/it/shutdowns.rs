@@ -9,12 +9,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::types::Seed;
-use cluster_manager::types::seed::Rng;
+use cluster_manager::types::{Rng, Seed};
 use cluster_sites::internal::Bug;
-use cluster_testkit::net::{Bandwidth, Latency};
-use cluster_testkit::simulation::SEED_VARIABLE;
-use cluster_testkit::{LinkModel, StackConfig, StackWorld};
+use cluster_testkit::internal::SEED_VARIABLE;
+use cluster_testkit::net::{Bandwidth, Latency, LinkModel};
+use cluster_testkit::{StackConfig, StackWorld};
 use outside_tools::sized;
 
 use work::{Kind, Ledger, Work};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cluster_grpc::{channel, channel_to_any};
 use cluster_manager::{NodeId, State};
-use cluster_testkit::net::Latency;
-use cluster_testkit::{LinkModel, SimNode, Simulation, StackConfig, StackWorld};
+use cluster_testkit::net::{Latency, LinkModel};
+use cluster_testkit::{SimNode, Simulation, StackConfig, StackWorld};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use outside_tools::sized;
 use services::proto::echo::EchoRequest;
@@ -121,7 +121,7 @@ fn a_short_deadline_is_not_used_up_by_many_members() {
             let mut request = Request::new(EchoRequest::default());
             request.set_timeout(S / 10);
             EchoClient::new(channel_to_any(&cluster, |_| true)).unary_echo(request).await?;
-            node.shared::<Whole>().0.store(cluster.peers().len() as u64, Ordering::Relaxed);
+            node.shared::<Whole>().0.store(cluster.links().peers().len() as u64, Ordering::Relaxed);
         }
         std::future::pending().await
     }

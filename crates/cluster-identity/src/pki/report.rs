@@ -14,9 +14,10 @@ use super::{CLIENTS, Pki};
 use crate::chains::{Chains, TlsRole};
 use crate::error::RESERVED;
 use crate::expiry::authority_warning;
+use crate::fault::{date, display_chain};
 use crate::files::{file_error, read};
 use crate::words::rounded;
-use crate::{CertificateFacts, Fingerprint, PkiError, Role, date, default_provider, display_chain, encoded};
+use crate::{CertificateFacts, Fingerprint, PkiError, Role, default_provider, encoded};
 
 /// One certificate and its state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -127,7 +128,7 @@ impl Pki {
     /// verified, or another `.crt` file contains no certificate. Any other fault of a file is in its report.
     pub fn report(&self, unix_s: u64) -> Result<Vec<CertificateReport>, PkiError> {
         let authorities = self.authorities()?;
-        let mut reports = self.report_authorities(unix_s)?;
+        let mut reports = report_authorities(self, unix_s)?;
         let members = names_in(&self.dir)?.into_iter().filter(|name| name.as_str() != RESERVED).map(Role::Node);
         let holders: Vec<Role> =
             members.chain(names_in(&self.dir.join(CLIENTS))?.into_iter().map(Role::Client)).collect();
@@ -154,13 +155,12 @@ impl Pki {
         }
         Ok(reports)
     }
+}
 
-    /// Reports on the trusted authorities alone, without the revocations.
-    #[doc(hidden)]
-    pub fn report_authorities(&self, unix_s: u64) -> Result<Vec<CertificateReport>, PkiError> {
-        let file = self.authority_path("crt");
-        self.authorities()?.iter().map(|authority| CertificateReport::new(&file, authority, true, unix_s)).collect()
-    }
+/// Reports on the trusted authorities alone, without the revocations.
+pub fn report_authorities(pki: &Pki, unix_s: u64) -> Result<Vec<CertificateReport>, PkiError> {
+    let file = pki.authority_path("crt");
+    pki.authorities()?.iter().map(|authority| CertificateReport::new(&file, authority, true, unix_s)).collect()
 }
 
 /// Asks what a handshake asks. The holder's own certificate may be anywhere in its file.

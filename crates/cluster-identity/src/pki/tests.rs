@@ -1,6 +1,8 @@
 //! A directory of keys: issuing, renewing, and recovering from damage.
 
 use super::*;
+use crate::credentials::CredentialsInternals;
+use crate::secret::NodeSecretInternals;
 use std::os::unix::fs::PermissionsExt;
 
 const NOW: u64 = 1_795_000_000;

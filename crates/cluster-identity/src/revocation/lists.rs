@@ -17,8 +17,10 @@ use x509_cert::crl::CertificateList;
 use x509_cert::der::{Decode, Tag};
 
 use super::Revocations;
+use crate::credentials::CredentialsInternals;
+use crate::fault::date;
 use crate::signed::{ALGORITHMS, Signed, Signer};
-use crate::{CertificateFacts, Credentials, PkiError, date, encoded};
+use crate::{CertificateFacts, Credentials, PkiError, encoded};
 
 /// The most serial numbers of one list that are put into words.
 const SERIALS_MAX: usize = 100;
@@ -220,10 +222,43 @@ impl Revocations {
         self.lists.iter().try_for_each(|list| list.verify(known).map_err(|why| list.error(why)))
     }
 
+    /// Whether a list names a certificate that the key `issuer` has signed.
+    pub(crate) fn lists_name(
+        &self,
+        certificate: &Cert<'_>,
+        issuer: &SubjectPublicKeyInfoDer<'_>,
+        algorithms: &WebPkiSupportedAlgorithms,
+    ) -> bool {
+        self.lists.iter().any(|list| {
+            let parsed = &list.contents.parsed;
+            parsed.issuer() == certificate.issuer()
+                && !matches!(parsed.find_serial(certificate.serial()), Ok(None))
+                && (list.was_verified() || list.signer(issuer, algorithms) != Signer::Another)
+        })
+    }
+}
+
+/// What sibling crates need of [`Revocations`].
+pub trait RevocationsInternals {
+    /// Adds what `former` revokes: while a file cannot be read, nobody knows which of that it still holds.
+    fn keep(&mut self, former: &Self);
+
     /// Marks the lists that are verified, now or in `former`. If one is not, returns why, and keeps the former lists of
     /// the authorities that have no verified one now: a wrong file must not let anyone back in.
-    #[doc(hidden)]
-    pub fn succeed(&mut self, former: &Self, credentials: &Credentials) -> Result<(), PkiError> {
+    fn succeed(&mut self, former: &Self, credentials: &Credentials) -> Result<(), PkiError>;
+
+    /// Whether the same lists are verified: a list revokes more once it is.
+    fn is_verified_as(&self, other: &Self) -> bool;
+}
+
+impl RevocationsInternals for Revocations {
+    fn keep(&mut self, former: &Self) {
+        let lists =
+            former.lists.iter().filter(|old| !self.lists.iter().any(|new| new.includes(old))).cloned().collect();
+        *self = std::mem::take(self).and(Self { lists, ..former.clone() });
+    }
+
+    fn succeed(&mut self, former: &Self, credentials: &Credentials) -> Result<(), PkiError> {
         let former = || former.lists.iter().filter(|list| list.was_verified());
         let mut outcome = Ok(());
         for list in &self.lists {
@@ -245,24 +280,7 @@ impl Revocations {
         outcome
     }
 
-    /// Whether the same lists are verified: a list revokes more once it is.
-    #[doc(hidden)]
-    pub fn is_verified_as(&self, other: &Self) -> bool {
+    fn is_verified_as(&self, other: &Self) -> bool {
         self.lists.iter().map(List::was_verified).eq(other.lists.iter().map(List::was_verified))
-    }
-
-    /// Whether a list names a certificate that the key `issuer` has signed.
-    pub(crate) fn lists_name(
-        &self,
-        certificate: &Cert<'_>,
-        issuer: &SubjectPublicKeyInfoDer<'_>,
-        algorithms: &WebPkiSupportedAlgorithms,
-    ) -> bool {
-        self.lists.iter().any(|list| {
-            let parsed = &list.contents.parsed;
-            parsed.issuer() == certificate.issuer()
-                && !matches!(parsed.find_serial(certificate.serial()), Ok(None))
-                && (list.was_verified() || list.signer(issuer, algorithms) != Signer::Another)
-        })
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use super::Revocations;
 use crate::PkiError;

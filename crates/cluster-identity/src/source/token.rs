@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{ClusterName, NodeId};
 use rustls::pki_types::CertificateDer;
 
@@ -235,6 +235,8 @@ fn authorities_in(path: &Path) -> Result<Vec<CertificateDer<'static>>, PkiError>
 mod tests {
     use super::*;
     use crate::Token;
+    use crate::credentials::CredentialsInternals;
+    use crate::secret::NodeSecretInternals;
 
     const NOW: u64 = 1_795_000_000;
     const DAY_S: u64 = 86_400;

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use cluster_identity::{Credentials, CredentialsError, Naming, Revocations, default_provider};
-use cluster_pool::{CertificateFault, DialTarget, LinkClass};
+use cluster_pool::pool::DialTarget;
+use cluster_pool::transport::{CertificateFault, LinkClass};
 use outside_tools::openssl::{BOTH_USAGES, Openssl};
 use outside_tools::skip_without;
 use rustls::pki_types::pem::PemObject;

@@ -1,7 +1,8 @@
 //! Revocation fails closed: whatever form a list or a certificate has, the revoked stay out, or the operator is told.
 
-use cluster_identity::{Credentials, Fingerprint, Naming, Pki, Revocations, Signatures};
-use cluster_pool::DialTarget;
+use cluster_identity::internal::Signatures;
+use cluster_identity::{Credentials, Fingerprint, Naming, Pki, Revocations};
+use cluster_pool::pool::DialTarget;
 use outside_tools::openssl::{BOTH_USAGES, Openssl};
 use outside_tools::skip_without;
 use rustls::pki_types::CertificateDer;

@@ -30,7 +30,8 @@ impl Cluster {
     /// stream is read. Dropping it gives up those in flight, and the other members are not asked.
     ///
     /// ```
-    /// use cluster_manager::{Channel, Cluster, Replies, TypedRequest};
+    /// use cluster_manager::calls::Replies;
+    /// use cluster_manager::{Channel, Cluster, TypedRequest};
     /// use futures_util::StreamExt;
     /// use std::time::Duration;
     ///
@@ -102,13 +103,13 @@ impl Cluster {
     #[must_use = "it says what became of them"]
     pub fn send_to(&self, filter: impl Fn(&MemberInfo) -> bool, message: Message) -> Outcomes {
         let ended = FuturesUnordered::new();
-        for node in self.0.peers.others() {
+        for node in self.0.held.peers.others() {
             if !self.member(node.as_str()).is_some_and(|member| filter(&member)) {
                 continue;
             }
             // A full queue of one member must not delay the others.
             let ticket =
-                self.0.peers.get(&node).and_then(|peer| Ok(peer.try_send(message.clone()).map_err(Box::new)?));
+                self.0.held.peers.get(&node).and_then(|peer| Ok(peer.try_send(message.clone()).map_err(Box::new)?));
             ended.push(async move {
                 let outcome = match ticket {
                     Ok(ticket) => Ok(ticket.await),

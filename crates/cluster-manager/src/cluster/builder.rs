@@ -5,18 +5,20 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 
-use cluster_gossip::keys::{KeyBatch, Writer};
-use cluster_pool::any_executor::anywhere;
-use cluster_pool::identity::{CredentialsSource, TokenSource, Validity};
-use cluster_pool::{
-    Authority, Credentials, Identity, PkiError, Revocations, Router, RuntimeSpawner, Spawner, StreamServer,
-};
+use cluster_gossip::internal::keys::Writer;
+use cluster_gossip::member_keys::KeyBatch;
+use cluster_pool::identity::{CredentialsSource, Identity, PkiError, Revocations, TokenSource, Validity};
+use cluster_pool::internal::anywhere;
+use cluster_pool::pool::StreamServer;
+use cluster_pool::transport::RuntimeSpawner;
+use cluster_pool::{Authority, Credentials, Router, Spawner};
 use cluster_types::{ClusterName, Facts, Feature, Features, Instant, Life, MetadataError, NodeId};
 use tokio::sync::oneshot;
 
 use super::weak::{OwnHandle, Served};
 use super::{Cluster, Events, Running, observer};
-use crate::config::{ClusterConfig, FileError, Profile};
+use crate::config::file::FileError;
+use crate::config::{ClusterConfig, Profile};
 use crate::discovery::Discovery;
 use crate::error::StartError;
 use crate::joining::address_search::{AddressSearch, Found};
@@ -75,7 +77,7 @@ pub struct ClusterBuilder {
 
 /// # Starting a node
 impl Cluster {
-    /// Builds a node that issues its own certificate from a token. It binds [every interface](crate::address::everywhere)
+    /// Builds a node that issues its own certificate from a token. It binds [every interface](crate::joining::address::everywhere)
     /// and [finds](ClusterBuilder::find_address) the address to advertise. **Whoever has the token can take any name.**
     ///
     /// ```no_run
@@ -103,7 +105,7 @@ impl Cluster {
     }
 
     /// Builds a node whose credentials come from a source: [files](cluster_pool::identity::CredentialFiles) that
-    /// another program replaces, a [directory](cluster_pool::Pki::source) with an authority, or your own
+    /// another program replaces, a [directory](cluster_pool::identity::Pki::source) with an authority, or your own
     /// implementation. The node reads the source again for as long as it lives, every 30 s or twelve times in the life
     /// of a certificate. New credentials and revocations take effect at once; a renewal closes no link.
     ///
@@ -278,7 +280,7 @@ impl ClusterBuilder {
     }
 
     /// Joins by itself from the start, through these seeds and the members in its [state file](Self::state), as
-    /// [`Cluster::join_retrying`] does. Each is an address or a name, with the [default port](JoinSeed::DEFAULT_PORT) unless
+    /// [`Cluster::join_retrying`](crate::membership::Membership::join_retrying) does. Each is an address or a name, with the [default port](JoinSeed::DEFAULT_PORT) unless
     /// it has one. This node may be among them, so all nodes can share one list. The start does not wait for the
     /// join: [`Cluster::ready`] does.
     ///
@@ -344,15 +346,6 @@ impl ClusterBuilder {
         Ok(self)
     }
 
-    /// Advertises these addresses with the bound port, as if they had been found. `spare` is used if there is no
-    /// `also`, but does not keep the node live once `ip` is gone.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn found_addresses(mut self, ip: IpAddr, also: Option<IpAddr>, spare: Option<IpAddr>) -> Self {
-        self.found_ip = Some(Found { ip, also, spare });
-        self
-    }
-
     /// `None` if there is no address to find.
     fn address_search(&self) -> Result<Option<AddressSearch>, SeedError> {
         let bound = self.config.bind.ip();
@@ -370,23 +363,7 @@ impl ClusterBuilder {
         self
     }
 
-    /// For the testkit, whose schedules decide when a node without seeds joins, although every machine has a state file.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn without_rejoining(mut self) -> Self {
-        self.rejoins = false;
-        self
-    }
-
-    /// For the testkit, and for a program that starts without credentials: the node is not [deployed](crate::layers::Layers::is_deployed).
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn for_trials(mut self) -> Self {
-        self.is_deployed = false;
-        self
-    }
-
-    /// Rejects these identities from the start; see [`Cluster::revoke`].
+    /// Rejects these identities from the start; see [`Cluster::revoke`](crate::cluster::ThisNode::revoke).
     #[must_use]
     pub fn revoked(mut self, revoked: Revocations) -> Self {
         self.revoked.by_owner = revoked;
@@ -548,5 +525,38 @@ impl ClusterBuilder {
             let _ = ended.send(());
         }));
         Ok(Cluster::assembled(parts, Running::Task(running), layers, &handle).0)
+    }
+}
+
+/// What sibling crates need of [`ClusterBuilder`].
+pub trait BuilderInternals {
+    /// Advertises these addresses with the bound port, as if they had been found. `spare` is used if there is no
+    /// `also`, but does not keep the node live once `ip` is gone.
+    #[must_use]
+    fn found_addresses(self, ip: IpAddr, also: Option<IpAddr>, spare: Option<IpAddr>) -> Self;
+
+    /// For the testkit, whose schedules decide when a node without seeds joins, although every machine has a state file.
+    #[must_use]
+    fn without_rejoining(self) -> Self;
+
+    /// For the testkit, and for a program that starts without credentials: the node is not deployed.
+    #[must_use]
+    fn for_trials(self) -> Self;
+}
+
+impl BuilderInternals for ClusterBuilder {
+    fn found_addresses(mut self, ip: IpAddr, also: Option<IpAddr>, spare: Option<IpAddr>) -> Self {
+        self.found_ip = Some(Found { ip, also, spare });
+        self
+    }
+
+    fn without_rejoining(mut self) -> Self {
+        self.rejoins = false;
+        self
+    }
+
+    fn for_trials(mut self) -> Self {
+        self.is_deployed = false;
+        self
     }
 }

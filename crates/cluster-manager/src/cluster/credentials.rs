@@ -1,7 +1,6 @@
 //! Replacing a running node's credentials, and revoking those of others.
 
-use cluster_pool::identity::{CredentialsUser, RenewalError};
-use cluster_pool::{Credentials, ReloadError, Revocations};
+use cluster_pool::pool::RenewalError;
 
 use super::Cluster;
 
@@ -24,33 +23,9 @@ impl Cluster {
     /// # Cancel safety
     /// Safe.
     pub async fn renew_now(&self) -> Result<bool, RenewalError> {
-        match &self.0.renewal {
+        match &self.0.held.renewal {
             Some(renewal) => renewal.look_now().await,
             None => Ok(false),
         }
-    }
-
-    /// Uses other credentials from now on, and trusts their authorities: after a certificate was renewed or an
-    /// authority replaced. Links stay open, except those to members whose authority is no longer trusted: these are
-    /// drained. A node that was started [from a source](Self::from_source) does this by itself.
-    ///
-    /// # Errors
-    /// The credentials belong to another identity, no peer would accept them now, or they cannot be used: the previous
-    /// ones stay in use.
-    pub fn reload(&self, credentials: &Credentials) -> Result<(), ReloadError> {
-        self.0.certificate.reload(credentials)
-    }
-
-    /// Stops accepting these identities and closes every link to them. The list replaces the one given here before.
-    /// Returns the number of links closed. What the [source](Self::from_source) of the credentials revokes stays
-    /// revoked as well.
-    pub fn revoke(&self, revoked: Revocations) -> usize {
-        self.0.certificate.revoke_by_owner(revoked)
-    }
-
-    /// All that is revoked on this node: by [`revoke`](Self::revoke), and by the source of its credentials.
-    #[must_use]
-    pub fn revocations(&self) -> Revocations {
-        self.0.certificate.revocations()
     }
 }

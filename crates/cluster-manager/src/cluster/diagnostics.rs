@@ -1,12 +1,12 @@
 //! What a node reports about itself and the others: explanations, health, metrics.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_pool::any_executor::anywhere;
-use cluster_pool::identity::Renewal;
-use cluster_pool::{LinkClass, Peer};
-use cluster_types::{Event, EventKind, Evidence, NodeId, State};
+use cluster_pool::Peer;
+use cluster_pool::internal::{Renewal, anywhere, refused_clients};
+use cluster_pool::transport::LinkClass;
+use cluster_pool::transport::internal::QuicInternals;
+use cluster_types::{NodeId, State};
 use tokio::sync::oneshot;
 
 use super::Cluster;
@@ -47,29 +47,17 @@ impl Cluster {
         }
         // No discovery has said yet whether there is a cluster to join.
         let unanswered = health.discoveries.iter().any(|discovery| discovery.answers == 0);
-        let joining = match self.0.config.expect {
+        let joining = match self.0.held.config.expect {
             Some(expected) => health.most_seen < expected,
             None => health.joining || (unanswered && health.live_others == 0),
         };
-        let only_itself_at = health.only_itself_at.clone().filter(|_| self.0.config.expect.is_none());
-        let readiness = match self.0.config.readiness {
+        let only_itself_at = health.only_itself_at.clone().filter(|_| self.0.held.config.expect.is_none());
+        let readiness = match self.0.held.config.readiness {
             // The arbiter knows whether an isolated node is the one that serves.
-            Readiness::Any if self.0.leading.servers.has_arbiter.is_set() => Readiness::Always,
+            Readiness::Any if self.0.held.leading.servers.has_arbiter.is_set() => Readiness::Always,
             policy => policy,
         };
-        Health { joining, only_itself_at, expected: self.0.config.expect, readiness, ..health }
-    }
-
-    /// Sets whether the application on top of this node is healthy. A process whose application hangs still answers
-    /// probes; its answers then say so, and the others report `health_check_failed`. They do not declare this node
-    /// failed for it.
-    ///
-    /// # Cancel safety
-    /// Safe.
-    pub async fn set_healthy(&self, healthy: bool) {
-        self.0.leading.servers.is_unhealthy.set(!healthy);
-        // An error means that the node has stopped.
-        let _ = self.command(Command::SetHealth(healthy)).await;
+        Health { joining, only_itself_at, expected: self.0.held.config.expect, readiness, ..health }
     }
 
     /// Makes room for a problem of your own in this node's [health](Self::health).
@@ -95,7 +83,7 @@ impl Cluster {
     /// of a partition can be good if members change sides or all nodes of one side restart, once more nodes run
     /// than [`expect`](crate::ClusterConfig::expect) says. An answer counts for 4.8 s in `lan`. A node that was away
     /// or has just joined is good one failure timeout and one probe period after a majority answers. Members that fell
-    /// silent count against the smaller side until they are back or [forgotten](Self::forget), and newcomers there do not
+    /// silent count against the smaller side until they are back or [forgotten](crate::membership::Membership::forget), and newcomers there do not
     /// count for it.
     ///
     /// Without a roster, a cluster that has shrunk to half of `expect` is neither in good standing nor ready by
@@ -113,7 +101,8 @@ impl Cluster {
     /// call it once when the node has started.
     ///
     /// ```
-    /// use cluster_manager::{Cluster, Standing};
+    /// use cluster_manager::membership::Standing;
+    /// use cluster_manager::Cluster;
     ///
     /// // A value that was cached in some epoch, if no other node can have taken over since.
     /// fn answer(cluster: &Cluster, value: u32, cached_in: u64) -> Option<u32> {
@@ -122,7 +111,7 @@ impl Cluster {
     /// ```
     #[must_use]
     pub fn standing(&self) -> Standing {
-        self.0.standing.read()
+        self.0.held.standing.read()
     }
 
     /// All metrics of this node, read now. [`Metrics::record`] passes them to a metrics library.
@@ -131,13 +120,6 @@ impl Cluster {
     /// Safe.
     pub async fn metrics(&self) -> Metrics {
         self.metrics_with(self.health().await)
-    }
-
-    /// As [`metrics`](Self::metrics), without those that only the membership loop knows: whether the node is live and
-    /// ready, and what the loop counts. Returns without waiting.
-    #[must_use]
-    pub fn metrics_now(&self) -> Metrics {
-        self.metrics_with(self.complete_health(Health::default())).without_health()
     }
 
     /// Explains why a member is in its state: what is known about it, from whom, since when, and what would change it.
@@ -153,47 +135,32 @@ impl Cluster {
         self.command(Command::Explain { node: node.clone(), reply }).await.ok_or(ExplainError::ShuttingDown)?;
         let (at, grounds, link_failure) = grounds.await.map_err(|_stopped| ExplainError::ShuttingDown)?;
         let grounds = grounds.ok_or_else(|| ExplainError::Unknown { node: node.clone() })?;
-        let mut recent = self.0.registry.recent(node);
+        let mut recent = self.0.held.registry.recent(node);
         recent.drain(..recent.len().saturating_sub(RECENT_MAX));
         Ok(Explanation {
-            own: *node == self.0.own.node,
+            own: *node == self.0.held.own.node,
             at,
             grounds,
-            verdict: self.0.registry.last_verdict(node),
+            verdict: self.0.held.registry.last_verdict(node),
             recent,
             link_failure,
-            link: self.0.pool.current(LinkClass::Control, node).as_ref().map(LinkReport::of),
-            peer: self.0.peers.known(node).as_ref().map(Peer::explain),
+            link: self.0.held.pool.current(LinkClass::Control, node).as_ref().map(LinkReport::of),
+            peer: self.0.held.peers.known(node).as_ref().map(Peer::explain),
         })
     }
 
-    /// The evidence with which a member was last suspected or declared failed here, if it ever was.
-    #[must_use]
-    pub fn evidence(&self, node: &NodeId) -> Option<Evidence> {
-        match self.0.registry.last_verdict(node)?.kind {
-            EventKind::Suspected(_, evidence) | EventKind::Failed(_, evidence) => Some(evidence),
-            _ => None,
-        }
-    }
-
-    /// The last 1,024 events, oldest first.
-    #[must_use]
-    pub fn recent_events(&self) -> Vec<Arc<Event>> {
-        self.0.registry.recent_events()
-    }
-
-    fn metrics_with(&self, health: Health) -> Metrics {
-        let members = self.0.registry.snapshot();
+    pub(super) fn metrics_with(&self, health: Health) -> Metrics {
+        let members = self.0.held.registry.snapshot();
         let count = |state| (state, members.iter().filter(|member| member.state() == state).count());
-        let (pool, peers) = (&self.0.pool, self.0.peers.totals());
+        let (pool, peers) = (&self.0.held.pool, self.0.held.peers.totals());
         let mut metrics = Metrics::from_sources(Sources {
-            node: self.0.own.node.to_string(),
-            config_hash: self.0.config.shared_hash(),
-            good_standing: self.0.standing.good_if_wanted(),
+            node: self.0.held.own.node.to_string(),
+            config_hash: self.0.held.config.shared_hash(),
+            good_standing: self.0.held.standing.good_if_wanted(),
             health,
             states: State::ALL.map(count).to_vec(),
-            events: self.0.registry.event_counts(),
-            events_dropped: self.0.registry.dropped_events(),
+            events: self.0.held.registry.event_counts(),
+            events_dropped: self.0.held.registry.dropped_events(),
             datagrams_dropped: pool.dropped_datagrams(),
             handshakes_refused: pool.refused_handshakes(),
             links: [LinkClass::Control, LinkClass::Data].map(|class| (class, pool.open_links(class))),
@@ -203,7 +170,7 @@ impl Cluster {
             breakers_open: peers.breakers_open,
             peer_events_missed: peers.events_missed,
             quorum_requests_abandoned: self.0.stragglers.abandoned(),
-            router: self.0.peers.router().stats(),
+            router: self.0.held.peers.router().stats(),
         });
         for layer in self.0.layers.all() {
             metrics.add_group(layer.group(), layer.metrics());
@@ -212,35 +179,35 @@ impl Cluster {
     }
 
     /// Adds what is known without the membership loop.
-    fn complete_health(&self, mut health: Health) -> Health {
-        if let Some(port) = self.0.ports.tcp.upgrade() {
+    pub(super) fn complete_health(&self, mut health: Health) -> Health {
+        if let Some(port) = self.0.held.ports.tcp.upgrade() {
             port.complete(&mut health);
         }
-        let certificate = &self.0.certificate;
+        let certificate = &self.0.held.certificate;
         let (reported, reported_severity) = self.0.problems.read();
         Health {
             reported,
             reported_severity,
-            buffer_shortage: self.0.ports.udp.upgrade().map(|udp| udp.buffer_shortage()).unwrap_or_default(),
-            discoveries: self.0.searches.statuses(),
+            buffer_shortage: self.0.held.ports.udp.upgrade().map(|udp| udp.buffer_shortage()).unwrap_or_default(),
+            discoveries: self.0.held.searches.statuses(),
             certificate_left: Some(certificate.left()),
             certificate_span: Some(certificate.span()),
             authority_warning: certificate.authority_warning(),
-            other_source: other_source(self.local_addr(), self.advertised_addr(), &health.seeds_failed),
-            renewal: self.0.renewal.as_ref().map(Renewal::status),
+            other_source: other_source(self.local_addr(), self.this_node().advertised_addr(), &health.seeds_failed),
+            renewal: self.0.held.renewal.as_ref().map(Renewal::status),
             tokens: certificate.tokens(),
             outdated_lists: certificate.outdated_lists(),
             unverified_list: certificate.unverified_list(),
-            stalls: self.0.peers.router().stalls(),
-            refused_clients: self.0.peers.router().refused_clients(),
-            too_old: self.0.pool.too_old_peers(),
-            data_links_down: self.0.peers.links_down(),
-            keys: self.0.keys.status(),
-            are_keys_awaited: self.0.keys.is_awaited(),
-            shards: crate::services::shards::groups(&self.0.leading),
-            shard_stats: self.0.leading.servers.stats(),
-            names_led: self.0.leading.names_led(),
-            state_set_aside: self.0.peer_cache.set_aside(),
+            stalls: self.0.held.peers.router().stalls(),
+            refused_clients: refused_clients(self.0.held.peers.router()),
+            too_old: self.0.held.pool.too_old_peers(),
+            data_links_down: self.0.held.peers.links_down(),
+            keys: self.0.held.keys.status(),
+            are_keys_awaited: self.0.held.keys.is_awaited(),
+            shards: crate::services::shards::groups(&self.0.held.leading),
+            shard_stats: self.0.held.leading.servers.stats(),
+            names_led: self.0.held.leading.names_led(),
+            state_set_aside: self.0.held.peer_cache.set_aside(),
             ..health
         }
     }

@@ -3,9 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_gossip::swim::LeaveProgress;
-use cluster_pool::any_executor::anywhere;
-use cluster_pool::identity::Renewal;
+use cluster_gossip::LeaveProgress;
+use cluster_pool::internal::{PoolInternals, Renewal, anywhere};
 use tokio::sync::oneshot;
 use tokio::time::Instant as Moment;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +25,7 @@ const THREAD_GRACE: Duration = Duration::from_millis(100);
 /// How long the voters get to confirm that this node's names are free. After that, the lease runs out by itself.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// What the layers above do [before the node leaves](Cluster::before_leaving).
+/// What the layers above do [before the node leaves](before_leaving).
 #[derive(Debug, Default)]
 pub(super) struct LastWork {
     is_due: CancellationToken,
@@ -77,21 +76,12 @@ impl Cluster {
         self.end(timeout, Some(back_within)).await
     }
 
-    /// Drains this node, or takes it back. A drained node moves its shards to the other members, and stays a member, a
-    /// voter and a caller. It still serves a group that only drained members take. A restart ends the drain, unless
-    /// the node [starts drained](crate::ClusterConfig::drained).
-    ///
-    /// A node that is drained before it knows a group stands in only once it has seen another member take that group's shards.
-    pub fn set_drained(&self, is_drained: bool) {
-        crate::services::shards::set_drained(&self.0.leading, is_drained);
-    }
-
     /// Waits until the node has ended: by its [`shutdown`](Self::shutdown), or by itself.
     ///
     /// # Cancel safety
     /// Safe.
     pub async fn stopped(&self) {
-        self.0.commands.closed().await;
+        self.0.held.commands.closed().await;
     }
 
     /// Waits until this node's name turns out to belong to another live process that had it first, and returns that
@@ -105,31 +95,12 @@ impl Cluster {
         *self.0.name_lost.wait().await
     }
 
-    /// Cancelled when this node has begun to stop: by a shutdown, or earlier by whoever runs it. From then on it does not
-    /// defend its name, and long waits of its own should end.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stopping(&self) -> CancellationToken {
-        self.0.pool.stopping().clone()
-    }
-
-    /// Returns a future that runs `work` during a shutdown, after the shards and jobs have ended, and while the node is
-    /// still a member. The shutdown waits for up to half of its remaining time until that future completes or is dropped.
-    #[doc(hidden)]
-    pub fn before_leaving<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
-        let is_due = self.0.last_work.is_due.clone();
-        self.0.last_work.unfinished.track_future(async move {
-            is_due.cancelled().await;
-            work.await
-        })
-    }
-
     async fn end(&self, timeout: Duration, back_within: Option<Duration>) -> ShutdownReport {
         let mut slot = self.0.shutdown.lock().await;
         if let Some(report) = &*slot {
             return report.clone();
         }
-        let span = tracing::info_span!("shutdown", node = %self.0.own.node);
+        let span = tracing::info_span!("shutdown", node = %self.0.held.own.node);
         let report = anywhere(std::pin::pin!(self.run_phases(timeout, back_within).instrument(span))).await;
         *slot = Some(report.clone());
         report
@@ -138,26 +109,28 @@ impl Cluster {
     async fn run_phases(&self, timeout: Duration, back_within: Option<Duration>) -> ShutdownReport {
         // More than a year counts as a year, because some clocks would overflow.
         let deadline = Moment::now() + timeout.min(Duration::from_secs(365 * 24 * 60 * 60));
-        self.0.pool.stopping().cancel();
-        let cut_before = self.0.pool.cut_streams();
-        let servers = &self.0.leading.servers;
+        self.0.held.pool.stopping().cancel();
+        let cut_before = self.0.held.pool.cut_streams();
+        let servers = &self.0.held.leading.servers;
         let dropped_before = servers.total(|stats| stats.states_dropped);
         let _ =
-            tokio::time::timeout(deadline.saturating_duration_since(Moment::now()) / 2, self.0.leading.drain()).await;
-        self.0.leading.stop();
+            tokio::time::timeout(deadline.saturating_duration_since(Moment::now()) / 2, self.0.held.leading.drain())
+                .await;
+        self.0.held.leading.stop();
         // A job that does not end keeps its name until the lease has run out.
         let half = deadline.saturating_duration_since(Moment::now()) / 2;
-        let _ = tokio::time::timeout(half, self.0.leading.resigned()).await;
-        let _ = tokio::time::timeout(RELEASE_TIMEOUT.min(half / 2), self.0.leading.released()).await;
+        let _ = tokio::time::timeout(half, self.0.held.leading.resigned()).await;
+        let _ = tokio::time::timeout(RELEASE_TIMEOUT.min(half / 2), self.0.held.leading.released()).await;
         // After the shards and jobs, which may still have needed what it ends.
         let LastWork { is_due, unfinished } = &self.0.last_work;
         is_due.cancel();
         unfinished.close();
         let _ = tokio::time::timeout(deadline.saturating_duration_since(Moment::now()) / 2, unfinished.wait()).await;
         // Members take no more keys from a node that has left.
-        let _ = tokio::time::timeout(deadline.saturating_duration_since(Moment::now()) / 2, self.0.keys.flush()).await;
+        let _ =
+            tokio::time::timeout(deadline.saturating_duration_since(Moment::now()) / 2, self.0.held.keys.flush()).await;
         // Before the others learn that this node leaves: the state file must keep the members that are there now.
-        self.0.peer_cache.finish();
+        self.0.held.peer_cache.finish();
         let shards_dropped = servers.total(|stats| stats.states_dropped + stats.states_held) - dropped_before;
         if shards_dropped > 0 {
             tracing::warn!(shards = shards_dropped, "the shutdown drops the state of shards");
@@ -168,7 +141,7 @@ impl Cluster {
             let limit = phase.limit().map_or(deadline, |limit| deadline.min(started + limit));
             let (mut ok, acks) = self.run_phase(phase, limit, back_within).await;
             // Their links may have ended in an earlier phase.
-            let streams = self.0.pool.cut_streams() - cut_before;
+            let streams = self.0.held.pool.cut_streams() - cut_before;
             if phase == Phase::Connections && streams > 0 {
                 tracing::warn!(streams, "the data of finished streams may not have arrived before the shutdown ended");
                 ok = false;
@@ -193,8 +166,8 @@ impl Cluster {
             }
             Phase::Gossip => {
                 let (done, stopped) = oneshot::channel();
-                self.0.searches.stop();
-                self.0.renewal.iter().for_each(Renewal::stop);
+                self.0.held.searches.stop();
+                self.0.held.renewal.iter().for_each(Renewal::stop);
                 let stop = async {
                     if self.command(Command::Stop { done }).await.is_some() {
                         // An error means that the loop has already stopped.
@@ -203,22 +176,22 @@ impl Cluster {
                 };
                 // At the same time: if a slow discovery delayed the stop command, the loop would run on.
                 let renewal = async {
-                    if let Some(renewal) = &self.0.renewal {
+                    if let Some(renewal) = &self.0.held.renewal {
                         renewal.ended().await;
                     }
                 };
-                let both = async { tokio::join!(biased; stop, self.0.searches.ended(), renewal) };
+                let both = async { tokio::join!(biased; stop, self.0.held.searches.ended(), renewal) };
                 (tokio::time::timeout_at(limit, both).await.is_ok(), None)
             }
             // The health checker is part of the membership loop, which has already ended.
             Phase::Health => (true, None),
             Phase::Connections => (self.close_connections(limit).await, None),
             Phase::Registry => {
-                self.0.registry.clear();
+                self.0.held.registry.clear();
                 (true, None)
             }
             Phase::Events => {
-                self.0.registry.close();
+                self.0.held.registry.close();
                 (true, None)
             }
         }
@@ -251,7 +224,7 @@ impl Cluster {
 
     /// Closes the links and ends the loop's thread.
     async fn close_connections(&self, limit: Moment) -> bool {
-        let (pool, peers) = (self.0.pool.clone(), &self.0.peers);
+        let (pool, peers) = (self.0.held.pool.clone(), &self.0.held.peers);
         let now = Moment::now();
         let limit = limit.max(now + CLOSING_GRACE);
         let until = limit - CLOSING_GRACE;
@@ -273,13 +246,13 @@ impl Cluster {
         peers.close_gracefully();
         // On the I/O thread, which runs the links' tasks.
         let (closed, closing) = oneshot::channel();
-        self.0.spawner.spawn(Box::pin(async move {
+        self.0.held.spawner.spawn(Box::pin(async move {
             // The caller may have gone away; the pool closes all the same.
             let _ = closed.send(pool.close(until.saturating_duration_since(Moment::now())).await);
         }));
         // At the same time: a disk that hangs takes no time from the handlers.
         let (saved, handled, closed) = tokio::join!(
-            tokio::time::timeout_at(limit, self.0.peer_cache.ended()),
+            tokio::time::timeout_at(limit, self.0.held.peer_cache.ended()),
             tokio::time::timeout_at(until, peers.own_flushed()),
             tokio::time::timeout_at(limit, closing),
         );
@@ -294,4 +267,14 @@ impl Cluster {
         let limit = limit.max(Moment::now() + THREAD_GRACE);
         clean & tokio::time::timeout_at(limit, running.ended()).await.unwrap_or(false)
     }
+}
+
+/// Returns a future that runs `work` during a shutdown, after the shards and jobs have ended, and while the node is
+/// still a member. The shutdown waits for up to half of its remaining time until that future completes or is dropped.
+pub fn before_leaving<F: Future>(cluster: &Cluster, work: F) -> impl Future<Output = F::Output> + use<F> {
+    let is_due = cluster.0.last_work.is_due.clone();
+    cluster.0.last_work.unfinished.track_future(async move {
+        is_due.cancelled().await;
+        work.await
+    })
 }

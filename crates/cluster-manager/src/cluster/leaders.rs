@@ -8,7 +8,6 @@ use cluster_types::NodeId;
 
 use super::Cluster;
 use crate::services::leading::{Candidacy, LeadError, Leader, Leading, Mode, Term};
-use crate::services::shards::ShardHost;
 
 /// How often within the failure timeout a single attempt checks whether it has a majority to wait for.
 const QUORUM_CHECKS: u32 = 4;
@@ -67,8 +66,8 @@ impl Cluster {
     /// As [`lead`](Self::lead).
     #[doc(alias = "try_lock")]
     pub async fn try_hold<F: Future>(&self, name: &str, job: impl FnOnce(Term) -> F) -> Result<F::Output, LeadError> {
-        let candidacy = Candidacy::new(&self.0.leading, checked(name)?, Mode::Try)?;
-        let patience = self.0.config.swim.budget.total() / QUORUM_CHECKS;
+        let candidacy = Candidacy::new(&self.0.held.leading, checked(name)?, Mode::Try)?;
+        let patience = self.0.held.config.swim.budget.total() / QUORUM_CHECKS;
         let mut checks = 0;
         loop {
             if let Ok(tenure) = tokio::time::timeout(patience, candidacy.elected()).await {
@@ -102,7 +101,9 @@ impl Cluster {
     /// ends all terms that the voters have granted, and so does raising the voters' `pause`.
     ///
     /// ```
-    /// use cluster_manager::{Cluster, LeadError, Leader, LeaderWatch, Roster, RosterError, Term};
+    /// use cluster_manager::leaders::{Leader, LeaderWatch};
+    /// use cluster_manager::lease::RosterError;
+    /// use cluster_manager::{Cluster, LeadError, Roster, Term};
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -139,7 +140,7 @@ impl Cluster {
         if !roster.contains(self.node()) {
             return Err(LeadError::NotAVoter { node: self.node().clone(), roster: roster.clone() });
         }
-        self.0.leading.expect_roster(roster)?;
+        self.0.held.leading.expect_roster(roster)?;
         self.run_in_terms(name, Mode::AsVoter, job).await
     }
 
@@ -149,7 +150,7 @@ impl Cluster {
         mode: Mode,
         mut job: impl FnMut(Term) -> F,
     ) -> Result<F::Output, LeadError> {
-        let candidacy = Candidacy::new(&self.0.leading, name, mode)?;
+        let candidacy = Candidacy::new(&self.0.held.leading, name, mode)?;
         loop {
             if let Some(output) = candidacy.elected().await?.run(&mut job).await {
                 return Ok(output);
@@ -160,25 +161,25 @@ impl Cluster {
     /// This node's term for a name, while its job runs and the term is valid. For handlers that only the leader serves.
     #[must_use]
     pub fn term_of(&self, name: &str) -> Option<Term> {
-        self.0.leading.term_of(name)
+        self.0.held.leading.term_of(name)
     }
 
     /// The leader of a name, as far as this node knows: a hint where to send work, which the leader checks with
     /// [`term_of`](Self::term_of). Voters know it at once, and other members when the leader's announcement arrives.
     #[must_use]
     pub fn leader_of(&self, name: &str) -> Option<Leader> {
-        self.0.leading.leader_of(name)
+        self.0.held.leading.leader_of(name)
     }
 
     /// Follows [`leader_of`](Self::leader_of).
     pub fn watch_leader(&self, name: &str) -> LeaderWatch {
-        LeaderWatch { leading: Arc::clone(&self.0.leading), name: name.to_owned(), known: None }
+        LeaderWatch { leading: Arc::clone(&self.0.held.leading), name: name.to_owned(), known: None }
     }
 
     /// All names that have a leader; see [`leader_of`](Self::leader_of).
     #[must_use]
     pub fn leaders(&self) -> BTreeMap<String, Leader> {
-        self.0.leading.leaders()
+        self.0.held.leading.leaders()
     }
 }
 
@@ -192,29 +193,14 @@ impl Cluster {
     /// # Errors
     /// The roster names this node, which has [no state file](LeadError::NoStateFile).
     pub fn set_roster(&self, roster: Roster) -> Result<(), LeadError> {
-        self.0.leading.set_roster(roster)
+        self.0.held.leading.set_roster(roster)
     }
 
     /// The roster that this node was given: by its [settings](crate::ClusterConfig::roster), by the first
     /// [`lead`](Self::lead) or by [`set_roster`](Self::set_roster).
     #[must_use]
     pub fn roster(&self) -> Option<Roster> {
-        self.0.leading.roster()
-    }
-
-    /// The live members that say that they vote.
-    #[must_use]
-    pub fn voters(&self) -> Vec<NodeId> {
-        self.0.leading.directory.voters()
-    }
-
-    /// As [`voters`](Self::voters), but a node that is joining first waits to hear what one of its neighbours knows. Use
-    /// this before you conclude that there are no voters, and with a timeout, because a join may never succeed.
-    ///
-    /// # Cancel safety
-    /// Safe.
-    pub async fn find_voters(&self) -> Vec<NodeId> {
-        self.0.leading.directory.find_voters().await
+        self.0.held.leading.roster()
     }
 
     /// Brings `roster` into force after a majority of the voters is lost for good. Call it on one voter of the new
@@ -237,21 +223,11 @@ impl Cluster {
     ) -> Result<(), RecoveryError> {
         let mut order = Recovery::new(roster, stopped.iter().cloned());
         order.token_floor = token_floor;
-        self.0.leading.recover(order).await
-    }
-
-    /// What `cluster-shards` needs of this node for one group.
-    ///
-    /// # Errors
-    /// The name has a control character, or is empty or longer than 64 bytes.
-    pub fn shard_host(&self, group: &str) -> Result<ShardHost, LeadError> {
-        let fits = checked(group)?.len() <= NAME_LEN_MAX / 2;
-        let host = fits.then(|| ShardHost::new(Arc::clone(&self.0.leading), group));
-        host.ok_or_else(|| LeadError::Name { name: group.to_owned() })
+        self.0.held.leading.recover(order).await
     }
 }
 
-fn checked(name: &str) -> Result<Name, LeadError> {
+pub(super) fn checked(name: &str) -> Result<Name, LeadError> {
     if name.is_empty() || name.len() > NAME_LEN_MAX || name.contains(char::is_control) {
         return Err(LeadError::Name { name: name.chars().take(NAME_LEN_MAX).collect() });
     }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use cluster_gossip::MemberTable;
-use cluster_types::{Delivery, Event, Member, NodeId};
+use cluster_gossip::internal::RegistryInternals;
+use cluster_types::{Member, NodeId};
 use futures_util::stream::{self, Stream};
 
 use super::member_changes::{MemberChange, MemberChanges};
@@ -190,7 +190,7 @@ impl Cluster {
     /// As [`watch`](Self::watch), for the members that match `filter`, for example by their metadata. A member that
     /// begins to match comes up; one that no longer matches goes down.
     pub fn watch_where(&self, filter: impl Fn(&MemberInfo) -> bool + Send + Sync + 'static) -> Watch {
-        let first_join = Some(Arc::clone(&self.0.first_join));
+        let first_join = Some(Arc::clone(&self.0.held.first_join));
         Watch { first_join, ..Watch::new(Some(self.member_changes()), by_own_metadata(filter)) }
     }
 
@@ -210,16 +210,11 @@ impl Cluster {
     /// network comes and goes fails and returns each time. So give requests a timeout, and try another member.
     #[must_use]
     pub fn subscribe(&self) -> Events {
-        self.0.registry.subscribe()
-    }
-
-    /// [`subscribe`](Self::subscribe) as a stream.
-    pub fn events(&self) -> Pin<Box<dyn Stream<Item = Delivery<MemberTable, Event>> + Send>> {
-        Box::pin(stream::unfold(self.subscribe(), async |mut events| Some((events.recv().await?, events))))
+        self.0.held.registry.subscribe()
     }
 
     pub(super) fn member_changes(&self) -> MemberChanges {
-        MemberChanges::new(self.0.registry.clone())
+        MemberChanges::new(self.0.held.registry.clone())
     }
 
     /// Waits until there are at least `count` live members, including this node, and its first join is not pending.
@@ -237,15 +232,15 @@ impl Cluster {
     /// # Cancel safety
     /// Safe.
     pub async fn wait_until(&self, holds: impl Fn(&[MemberInfo]) -> bool) -> bool {
-        let (mut events, mut silent) = (self.subscribe(), self.0.registry.silent_changes());
+        let (mut events, mut silent) = (self.subscribe(), self.0.held.registry.silent_changes());
         loop {
             let mut members = self.members();
             members.retain(|member| member.state.is_live());
             if holds(&members) {
-                if !self.0.first_join.is_pending() {
+                if !self.0.held.first_join.is_pending() {
                     return true;
                 }
-                if !self.0.first_join.over().await {
+                if !self.0.held.first_join.over().await {
                     return false;
                 }
                 continue;
@@ -267,7 +262,7 @@ impl Cluster {
 impl Cluster {
     /// Assigns keys to the live members, including those that are [away](cluster_types::State::Away) for a moment, in
     /// proportion to the weight of each (0 for none). A member's zone is the value of `zone` in its metadata; a member
-    /// with `place` in its metadata takes the place of another one ([`PLACE_KEY`](crate::PLACE_KEY)). All nodes that
+    /// with `place` in its metadata takes the place of another one. All nodes that
     /// know the same members agree. A node that other members only tell of owns no key until there is proof of it.
     /// Keep weights small: a lookup takes time in proportion to their sum.
     ///
@@ -278,7 +273,7 @@ impl Cluster {
     /// A restarted member keeps its keys, by the metadata of its former process, until its own has arrived.
     #[must_use]
     pub fn placement(&self, weight: impl Fn(&MemberInfo) -> u32) -> Placement {
-        let members = if self.0.first_join.is_pending() { Vec::new() } else { self.members() };
+        let members = if self.0.held.first_join.is_pending() { Vec::new() } else { self.members() };
         placement_of(by_place(members), weight)
     }
 }
@@ -286,8 +281,7 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_gossip::SharedNodeRegistry;
-    use cluster_gossip::registry::Statement;
+    use cluster_gossip::{SharedNodeRegistry, Statement};
     use cluster_types::{Claim, Facts, Incarnation, Instant, Life, Metadata, State};
     use futures_util::FutureExt;
 

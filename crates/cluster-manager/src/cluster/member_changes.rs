@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use cluster_gossip::internal::RegistryInternals;
 use cluster_gossip::{MemberTable, SharedNodeRegistry};
 use cluster_types::{Delivery, EventKind, Member, NodeId, Subscription};
 

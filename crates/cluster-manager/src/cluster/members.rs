@@ -3,13 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_gossip::ForgetError;
-use cluster_pool::LinkClass;
+use cluster_pool::transport::LinkClass;
 use cluster_types::{Claim, Features, Incarnation, Instant, Life, Member, Metadata, NodeId, State};
-use tokio::sync::oneshot;
 
 use super::Cluster;
-use crate::driver::Command;
 use crate::engine::reported_features;
 
 /// One member, as this node sees it.
@@ -96,13 +93,13 @@ impl Cluster {
     /// an hour).
     #[must_use]
     pub fn members(&self) -> Vec<MemberInfo> {
-        self.0.registry.snapshot().iter().map(|member| self.info(member)).collect()
+        self.0.held.registry.snapshot().iter().map(|member| self.info(member)).collect()
     }
 
     /// One member, by name.
     #[must_use]
     pub fn member(&self, node: &str) -> Option<MemberInfo> {
-        self.0.registry.snapshot().member(node).map(|member| self.info(member))
+        self.0.held.registry.snapshot().member(node).map(|member| self.info(member))
     }
 
     /// The features that may be used: those that this node [supports](crate::ClusterBuilder::features) and that every
@@ -110,44 +107,18 @@ impl Cluster {
     /// `feature_off` withdraws it when a member appears that does not support it. Each node decides for itself, within
     /// about a second of the others.
     ///
-    /// A member that has failed may only be cut off, so it counts until it is [forgotten](Self::forget) or reaped. So does
+    /// A member that has failed may only be cut off, so it counts until it is [forgotten](crate::membership::Membership::forget) or reaped. So does
     /// one that this node knows only from its [state file](crate::ClusterBuilder::state). If such a member keeps a feature
-    /// off, [health](crate::ProblemKind::FEATURE_BLOCKED) names it.
+    /// off, [health](crate::health::ProblemKind::FEATURE_BLOCKED) names it.
     #[must_use]
     pub fn features_on(&self) -> Features {
-        self.0.registry.snapshot().features_on()
-    }
-
-    /// Forgets a member that has failed or left and will not return, before its time. This node is then no
-    /// longer unready because of it, no longer looks for it, and no longer lists it. The other members follow within
-    /// about half a minute; those that are away, when they are back. A new process of that name may join.
-    ///
-    /// Failed members are otherwise dialled for 72 hours, so many of them multiply the idle traffic of a small cluster.
-    /// Each also delays the healing of a long partition by a quarter of a second. The setting `reap_after` shortens
-    /// that time. Give all nodes the same value, because the shortest one applies to the whole cluster.
-    ///
-    /// A removed member leaves about 1.3 KiB on each node: its certificate while that is among the last 4,096, and a
-    /// tombstone for a week. The record that detects its duplicate messages stays for an hour after the last one, or
-    /// for `queue_age_max` if the member has left. That record is freed when the next member is removed after that
-    /// time.
-    ///
-    /// # Errors
-    /// The member is not known here, not even from the state file, or it takes part or is expected back.
-    ///
-    /// # Cancel safety
-    /// Safe; once the call has reached the node, the member is forgotten.
-    pub async fn forget(&self, node: &NodeId) -> Result<(), ForgetError> {
-        let (done, outcome) = oneshot::channel();
-        // A node that has ended knows no members.
-        let unknown = || ForgetError::Unknown { node: node.clone() };
-        self.command(Command::Forget { node: node.clone(), done }).await.ok_or_else(unknown)?;
-        outcome.await.unwrap_or_else(|_ended| Err(unknown()))
+        self.0.held.registry.snapshot().features_on()
     }
 
     pub(super) fn info(&self, member: &Member) -> MemberInfo {
-        let link = self.0.pool.current(LinkClass::Control, member.node());
+        let link = self.0.held.pool.current(LinkClass::Control, member.node());
         MemberInfo {
-            state_for: Some(self.0.clock.now().since(member.since)),
+            state_for: Some(self.0.held.clock.now().since(member.since)),
             rtt: link.map(|link| link.rtt()),
             ..MemberInfo::of(member)
         }

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::calls::UntypedCall;
+use cluster_pool::calls::{CallHalves, UntypedCall};
+use cluster_pool::internal::{PeerInternals, StreamOptionsInternals, request_lazily, send_lazily};
 use cluster_pool::link::LinkStream;
-use cluster_pool::{
-    CallHalves, Channel, Message, Peer, Priority, Reply, Request, Router, StreamOptions, StreamingCall, Ticket,
-    TypedMessage, TypedRequest,
-};
+use cluster_pool::peer::{Priority, StreamOptions};
+use cluster_pool::{Channel, Message, Peer, Reply, Request, Router, StreamingCall, Ticket, TypedMessage, TypedRequest};
 use cluster_types::NodeId;
 use futures_util::future::BoxFuture;
 use tracing::Instrument;
@@ -37,9 +36,9 @@ impl Cluster {
     ) -> Result<R::Reply, MessageError> {
         let encode = || Request::of(request, timeout).map_err(MessageError::from);
         let span = tracing::debug_span!("request", peer = %node, channel = %R::CHANNEL);
-        let reply = match self.0.peers.own(node) {
+        let reply = match self.0.held.peers.own(node) {
             None if request.order_key().is_none() => {
-                self.0.peers.get(node)?.request_lazily(R::CHANNEL, encode, timeout).instrument(span).await?
+                request_lazily(&self.0.held.peers.get(node)?, R::CHANNEL, encode, timeout).instrument(span).await?
             }
             _ => self.call(node, encode()?).await?,
         };
@@ -55,9 +54,9 @@ impl Cluster {
     /// Safe, as [`send`](Self::send) is.
     pub async fn tell<M: TypedMessage + Sync>(&self, node: &NodeId, message: &M) -> Result<Ticket, MessageError> {
         let encode = || Message::of(message);
-        match self.0.peers.own(node) {
+        match self.0.held.peers.own(node) {
             None if message.order_key().is_none() => {
-                Ok(self.0.peers.get(node)?.send_lazily(Priority::Normal, encode).await?.map_err(Box::new)?)
+                Ok(send_lazily(&self.0.held.peers.get(node)?, Priority::Normal, encode).await?.map_err(Box::new)?)
             }
             _ => self.send(node, encode()?).await,
         }
@@ -73,9 +72,9 @@ impl Cluster {
     /// same, until its deadline, unless it has [`Request::with_cancel_on_drop`].
     pub async fn call(&self, node: &NodeId, request: Request) -> Result<Reply, MessageError> {
         let span = tracing::debug_span!("request", peer = %node, channel = %request.channel);
-        match self.0.peers.own(node) {
+        match self.0.held.peers.own(node) {
             Some(own) => Ok(own.call(request).instrument(span).await?),
-            None => Ok(self.0.peers.get(node)?.call(request).instrument(span).await?),
+            None => Ok(self.0.held.peers.get(node)?.call(request).instrument(span).await?),
         }
     }
 
@@ -118,9 +117,9 @@ impl Cluster {
     /// # Cancel safety
     /// Safe: see [`Peer::send`].
     pub async fn send(&self, node: &NodeId, message: Message) -> Result<Ticket, MessageError> {
-        let ticket = match self.0.peers.own(node) {
+        let ticket = match self.0.held.peers.own(node) {
             Some(own) => own.send(message).await,
-            None => self.0.peers.get(node)?.send(message).await,
+            None => self.0.held.peers.get(node)?.send(message).await,
         };
         Ok(ticket.map_err(Box::new)?)
     }
@@ -128,7 +127,7 @@ impl Cluster {
     /// The router that serves what members send: to add and remove handlers while the node runs.
     #[must_use]
     pub fn router(&self) -> &Router {
-        self.0.peers.router()
+        self.0.held.peers.router()
     }
 
     /// One member as a peer: to send many messages, to receive what no handler takes, and to follow the state of its
@@ -140,7 +139,7 @@ impl Cluster {
     /// # Errors
     /// No live member has that name, it is this node's own, or the node is shutting down.
     pub fn peer(&self, node: &NodeId) -> Result<Peer, MessageError> {
-        self.0.peers.get(node).inspect(|peer| peer.set_claimed(true))
+        self.0.held.peers.get(node).inspect(|peer| peer.set_claimed(true))
     }
 
     /// As [`call`](Self::call), but the future does not keep the node alive.
@@ -150,10 +149,10 @@ impl Cluster {
         request: Request,
     ) -> BoxFuture<'static, Result<Reply, MessageError>> {
         let span = tracing::debug_span!("request", peer = %node, channel = %request.channel);
-        if let Some(own) = self.0.peers.own(node) {
+        if let Some(own) = self.0.held.peers.own(node) {
             return Box::pin(async move { Ok(own.call(request).await?) }.instrument(span));
         }
-        let peer = self.0.peers.get(node);
+        let peer = self.0.held.peers.get(node);
         Box::pin(async move { Ok(peer?.call(request).await?) }.instrument(span))
     }
 }
@@ -185,10 +184,10 @@ impl Cluster {
         channel: Channel,
         options: StreamOptions,
     ) -> Result<UntypedCall, MessageError> {
-        match self.0.peers.own(node) {
-            Some(own) => Ok(cluster_pool::calls::traits::Requester::open_untyped(&own, channel, options).await?),
+        match self.0.held.peers.own(node) {
+            Some(own) => Ok(cluster_pool::traits::Requester::open_untyped(&own, channel, options).await?),
             None => {
-                Ok(cluster_pool::calls::traits::Requester::open_untyped(&self.0.peers.get(node)?, channel, options)
+                Ok(cluster_pool::traits::Requester::open_untyped(&self.0.held.peers.get(node)?, channel, options)
                     .await?)
             }
         }
@@ -214,24 +213,10 @@ impl Cluster {
         options: impl Into<StreamOptions>,
     ) -> Result<LinkStream, MessageError> {
         let options = options.into();
-        match self.0.peers.own(node) {
+        match self.0.held.peers.own(node) {
             Some(own) => Ok(own.open_stream(channel, options.headers, options.deadline, options.timeout).await?),
-            None => Ok(self.0.peers.get(node)?.open_stream(channel, options).await?),
+            None => Ok(self.0.held.peers.get(node)?.open_stream(channel, options).await?),
         }
-    }
-
-    /// See [`Peer::stream_on_lane`]. It is always `None` for this node.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stream_on_lane(
-        &self,
-        node: &NodeId,
-        channel: Channel,
-        headers: cluster_pool::Headers,
-        ends: Option<tokio::time::Instant>,
-        input: impl FnOnce() -> Option<Bytes>,
-    ) -> Option<Box<dyn cluster_pool::transport::RecvHalf>> {
-        self.0.peers.get(node).ok()?.stream_on_lane(channel, headers, ends, input)
     }
 
     /// Opens a stream with a connection of its own, for large transfers: a snapshot, a backup, a shard that moves. It

@@ -10,9 +10,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_pool::internal::ClientInternals;
+use cluster_pool::peer::StreamOptions;
 use cluster_pool::{
     CallError, Channel, ConnectionManager, Context, HandlerError, Headers, ItemReceiver, ItemSender, ManagedConnection,
-    Router, StreamOptions, StreamingCall, stream_fn, streaming_fn,
+    Router, StreamingCall, stream_fn, streaming_fn,
 };
 use cluster_types::{Facts, Incarnation, Life, Metadata, NodeId, State};
 use futures_util::FutureExt;
@@ -145,7 +147,7 @@ async fn serve_members(context: Context, updates: ItemSender<(u64, Update)>) -> 
         ));
     }
     let needs_contact = context.headers().get(IN_TOUCH_HEADER).is_some();
-    let first_join = Cluster::of(&context).filter(|_| needs_contact).map(|node| Arc::clone(&node.0.first_join));
+    let first_join = Cluster::of(&context).filter(|_| needs_contact).map(|node| Arc::clone(&node.0.held.first_join));
     let Some(first_join) = first_join else { return send_updates(context, updates, || true).await };
     let Some(epoch) = first_join.contact_epoch() else { return Ok(()) };
     tokio::select! {
@@ -204,7 +206,7 @@ async fn send(updates: &mut ItemSender<(u64, Update)>, number: u64, news: Update
 /// As in a [`Watch`](crate::Watch), a member comes up only once the metadata of its present process has arrived.
 ///
 /// When its node ends, it continues with another one. That node may know less for a moment; this neither removes
-/// members nor reverts their metadata. It takes no list from a node that is [out of touch](Cluster::contact_epoch) with
+/// members nor reverts their metadata. It takes no list from a node that is [out of touch](crate::membership::Membership::contact_epoch) with
 /// its cluster, or has yet to join it. A node that still hears any other member is in touch, even in a minority.
 ///
 /// ```no_run

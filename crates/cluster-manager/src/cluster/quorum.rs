@@ -11,9 +11,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use cluster_pool::{ConnectionManager, Reply, Request, Spawner, TypedRequest, display_chain};
+use cluster_pool::identity::internal::display_chain;
+use cluster_pool::internal::ClientInternals;
+use cluster_pool::{ConnectionManager, Reply, Request, Spawner, TypedRequest};
 use cluster_types::NodeId;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt};
 use tokio::sync::oneshot;
@@ -72,7 +74,6 @@ enum Route {
 }
 
 /// One request of a call that needs two quorums.
-#[doc(hidden)]
 pub struct Ask<T> {
     /// The replica. Several requests may go to one.
     pub node: NodeId,
@@ -113,13 +114,10 @@ pub struct NoQuorum<T> {
     is_outdated: bool,
 }
 
-impl<T> NoQuorum<T> {
-    /// Whether the call has ended because a replica has a newer layout.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn is_outdated(&self) -> bool {
-        self.is_outdated
-    }
+/// Whether the call has ended because a replica has a newer layout.
+#[must_use]
+pub const fn is_outdated<T>(failure: &NoQuorum<T>) -> bool {
+    failure.is_outdated
 }
 
 impl<T> fmt::Debug for NoQuorum<T> {
@@ -181,38 +179,10 @@ impl Cluster {
 
 impl QuorumCaller {
     /// Calls through any messenger, such as a mock. The requests that are left when a call returns run on `spawner`,
-    /// such as [`RuntimeSpawner::current`](cluster_pool::RuntimeSpawner::current). A node's own is [`Cluster::quorum_caller`].
+    /// such as [`RuntimeSpawner::current`](cluster_pool::transport::RuntimeSpawner::current). A node's own is [`Cluster::quorum_caller`].
     #[must_use]
     pub fn new(messenger: Arc<dyn Messenger>, spawner: Arc<dyn Spawner>) -> Self {
         Self { route: Route::Messenger(messenger), spawner, stragglers: Arc::default() }
-    }
-
-    /// Calls through a client. A request goes to the node that it names, or fails.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn of_client(client: &ConnectionManager) -> Self {
-        Self { route: Route::Client(client.clone()), spawner: Arc::clone(client.spawner()), stragglers: Arc::default() }
-    }
-
-    /// Sends one request by this caller's route.
-    #[doc(hidden)]
-    pub fn call_one(&self, node: &NodeId, request: Request) -> BoxFuture<'static, Result<Reply, MessageError>> {
-        self.route.call(node, request)
-    }
-
-    /// Runs requests of `len` bytes each until both quorums have what they need. A replica that has a newer layout ends
-    /// the call at once.
-    ///
-    /// # Errors
-    /// As for [`ask`](Self::ask).
-    #[doc(hidden)]
-    pub fn gather<T: Send + 'static>(
-        &self,
-        asks: Vec<Ask<T>>,
-        needed: [usize; 2],
-        len: usize,
-    ) -> impl Future<Output = Result<QuorumReplies<T>, NoQuorum<T>>> {
-        self.collect(Call::of(asks, needed), len, |_| true)
     }
 
     /// Asks all `replicas` at once, and returns with the first `needed` replies. This node may be among them, and a name
@@ -308,6 +278,20 @@ impl QuorumCaller {
             }
         }
     }
+}
+
+/// Runs requests of `len` bytes each until both quorums have what they need. A replica that has a newer layout ends
+/// the call at once.
+///
+/// # Errors
+/// As for `ask`.
+pub fn gather<T: Send + 'static>(
+    caller: &QuorumCaller,
+    asks: Vec<Ask<T>>,
+    needed: [usize; 2],
+    len: usize,
+) -> impl Future<Output = Result<QuorumReplies<T>, NoQuorum<T>>> {
+    caller.collect(Call::of(asks, needed), len, |_| true)
 }
 
 fn len_of(request: &Request) -> usize {
@@ -452,5 +436,25 @@ impl Drop for Room {
                 backlogs.remove(&self.node);
             }
         }
+    }
+}
+
+/// What `cluster-replicas` needs of [`QuorumCaller`].
+pub trait QuorumCallerInternals {
+    /// Calls through a client. A request goes to the node that it names, or fails.
+    #[must_use]
+    fn of_client(client: &ConnectionManager) -> Self;
+
+    /// Sends one request by this caller's route.
+    fn call_one(&self, node: &NodeId, request: Request) -> BoxFuture<'static, Result<Reply, MessageError>>;
+}
+
+impl QuorumCallerInternals for QuorumCaller {
+    fn of_client(client: &ConnectionManager) -> Self {
+        Self { route: Route::Client(client.clone()), spawner: Arc::clone(client.spawner()), stragglers: Arc::default() }
+    }
+
+    fn call_one(&self, node: &NodeId, request: Request) -> BoxFuture<'static, Result<Reply, MessageError>> {
+        self.route.call(node, request)
     }
 }

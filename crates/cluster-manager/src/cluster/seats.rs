@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster_gossip::swim::ZONE_KEY;
+use cluster_gossip::internal::ZONE_KEY;
 
 use super::MemberInfo;
 use crate::services::placement::Placement;
@@ -12,7 +12,8 @@ use crate::services::placement::Placement;
 /// Without this key, a member's place has the member's own name.
 ///
 /// ```
-/// use cluster_manager::{Cluster, PLACE_KEY, Placement};
+/// use cluster_manager::internal::PLACE_KEY;
+/// use cluster_manager::{Cluster, Placement};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -26,7 +27,6 @@ use crate::services::placement::Placement;
 /// # Ok(())
 /// # }
 /// ```
-#[doc(hidden)]
 pub const PLACE_KEY: &str = "place";
 
 pub(super) fn placement_of(places: BTreeMap<String, MemberInfo>, weight: impl Fn(&MemberInfo) -> u32) -> Placement {

@@ -5,11 +5,11 @@ use std::future::Ready;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use cluster_pool::peer::PeerState;
-use cluster_pool::service::{PeerService, Replying};
-use cluster_pool::{Peer, PeerError, Reply, Request};
+use cluster_pool::peer::{PeerError, PeerState};
+use cluster_pool::service::PeerService;
+use cluster_pool::{Peer, Reply, Request};
 use cluster_types::NodeId;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use futures_util::TryFutureExt;
 use futures_util::future::{BoxFuture, Either, MapErr};
 use tower_service::Service;
@@ -22,7 +22,8 @@ use crate::error::MessageError;
 /// [`wait_for_ready`](Self::wait_for_ready).
 ///
 /// ```
-/// use cluster_manager::{Channel, Cluster, MemberService, Request, Router, request_fn};
+/// use cluster_manager::calls::MemberService;
+/// use cluster_manager::{request_fn, Channel, Cluster, Request, Router};
 /// use std::time::Duration;
 /// use tower::ServiceExt;
 ///
@@ -92,7 +93,7 @@ impl MemberService {
         if let Some(open) = self.ready.take().filter(|(peer, _)| !peer.is_closed()) {
             return Ok(open);
         }
-        let peer = self.cluster.0.peers.get(&self.node)?;
+        let peer = self.cluster.0.held.peers.get(&self.node)?;
         Ok((peer.clone(), peer.service()))
     }
 }
@@ -107,7 +108,7 @@ enum Absence {
 const BREAKER_LOOK: Duration = Duration::from_millis(100);
 
 fn absence(cluster: &Cluster, node: &NodeId) -> Option<Absence> {
-    match cluster.0.peers.get(node) {
+    match cluster.0.held.peers.get(node) {
         Err(MessageError::NotAMember { .. }) => Some(Absence::NotLive),
         Err(_itself_or_ending) => None,
         Ok(_) if !cluster.member(node.as_str()).is_some_and(|member| member.state.is_live()) => Some(Absence::NotLive),
@@ -134,7 +135,7 @@ impl Clone for MemberService {
     }
 }
 
-type Asked = MapErr<Replying<Reply, PeerError>, fn(PeerError) -> MessageError>;
+type Asked = MapErr<BoxFuture<'static, Result<Reply, PeerError>>, fn(PeerError) -> MessageError>;
 
 impl Service<Request> for MemberService {
     type Response = Reply;
@@ -152,8 +153,8 @@ impl Service<Request> for MemberService {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        if let Some(own) = self.cluster.0.peers.own(&self.node) {
-            let asked: Replying<Reply, PeerError> = Box::pin(async move { own.call(request).await });
+        if let Some(own) = self.cluster.0.held.peers.own(&self.node) {
+            let asked: BoxFuture<'static, Result<Reply, PeerError>> = Box::pin(async move { own.call(request).await });
             return Either::Left(asked.map_err(MessageError::from));
         }
         match self.take_ready() {

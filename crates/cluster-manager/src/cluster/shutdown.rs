@@ -74,7 +74,8 @@ pub struct PhaseReport {
 /// How a shutdown went.
 ///
 /// ```
-/// use cluster_manager::{Cluster, Phase, PhaseReport, ShutdownError, ShutdownReport};
+/// use cluster_manager::shutdown::{Phase, PhaseReport, ShutdownError, ShutdownReport};
+/// use cluster_manager::Cluster;
 /// use std::time::Duration;
 ///
 /// fn advice(report: &ShutdownReport) -> Option<&'static str> {

@@ -3,9 +3,9 @@
 //! | trait | to | implemented by |
 //! |---|---|---|
 //! | [`Messenger`] | send, ask and stream by name, and shut down | [`Cluster`] |
-//! | [`NodeRegistry`] | list and look up members, and subscribe to their events | [`Cluster`], [`SharedNodeRegistry`](crate::SharedNodeRegistry) |
+//! | [`NodeRegistry`] | list and look up members, and subscribe to their events | [`Cluster`], [`SharedNodeRegistry`](cluster_gossip::SharedNodeRegistry) |
 //! | [`MemberWatch`] | follow the live members | a node's [`Watch`], [`Observer`] |
-//! | [`Requester`] | make requests and streaming calls to one destination | [`Peer`](crate::Peer), [`ConnectionManager`](crate::ConnectionManager), [`Own`](cluster_pool::Own) |
+//! | [`Requester`] | make requests and streaming calls to one destination | [`Peer`](cluster_pool::Peer), [`ConnectionManager`](crate::ConnectionManager), [`Own`](cluster_pool::Own) |
 //! | [`Pool`] | get a connection for an address | [`ConnectionPool`](cluster_pool::ConnectionPool) |
 //! | [`HealthMonitor`] | report your own heartbeats, and check for suspects | [`HealthChecker`](cluster_gossip::HealthChecker) |
 //!
@@ -47,9 +47,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_pool::{
-    CallHalves, Channel, Message, Reply, Request, StreamOptions, StreamingCall, Ticket, TypedMessage, TypedRequest,
-};
+use cluster_pool::calls::CallHalves;
+use cluster_pool::internal::StreamOptionsInternals;
+use cluster_pool::peer::StreamOptions;
+use cluster_pool::{Channel, Message, Reply, Request, StreamingCall, Ticket, TypedMessage, TypedRequest};
 use cluster_types::{Member, NodeId};
 
 use super::live::{Change, Watch};
@@ -64,8 +65,8 @@ pub use cluster_gossip::traits::{HealthMonitor, NodeRegistry};
 pub use cluster_gossip::traits::{MockHealthMonitor, MockNodeRegistry};
 pub use cluster_pool::calls::UntypedCall;
 #[cfg(feature = "mock")]
-pub use cluster_pool::calls::traits::{MockPool, MockRequester};
-pub use cluster_pool::calls::traits::{Pool, Requester, RequesterExt};
+pub use cluster_pool::traits::{MockPool, MockRequester};
+pub use cluster_pool::traits::{Pool, Requester, RequesterExt};
 
 /// A node that sends to members by name, its own included. Share it as an `Arc<dyn Messenger>`.
 #[cfg_attr(feature = "mock", mockall::automock)]
@@ -236,11 +237,11 @@ impl<T: Messenger + ?Sized> Messenger for Arc<T> {
 /// The members include this node.
 impl NodeRegistry for Cluster {
     fn list_members(&self) -> Vec<Member> {
-        self.0.registry.list_members()
+        self.0.held.registry.list_members()
     }
 
     fn lookup_member(&self, node: &NodeId) -> Option<Member> {
-        self.0.registry.lookup_member(node)
+        self.0.held.registry.lookup_member(node)
     }
 
     fn subscribe(&self) -> Events {

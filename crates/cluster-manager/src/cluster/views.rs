@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_gossip::views::{ViewBatcher, ViewChange, ViewId};
-use cluster_pool::any_executor::anywhere;
+use cluster_gossip::internal::ViewBatcher;
+use cluster_gossip::{ViewChange, ViewId};
+use cluster_pool::internal::anywhere;
 
 use super::member_changes::{MemberChange, MemberChanges};
 use super::{Cluster, MemberInfo};
@@ -30,7 +31,8 @@ pub struct View {
 /// larger batches. None comes while the node's first join is pending. This does not keep the node alive.
 ///
 /// ```
-/// use cluster_manager::{Cluster, View, ViewChange, ViewChanges, ViewId};
+/// use cluster_manager::membership::{View, ViewChange, ViewChanges, ViewId};
+/// use cluster_manager::Cluster;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -46,7 +48,7 @@ pub struct View {
 ///
 /// // Both nodes see the same processes.
 /// b.wait_for(2).await;
-/// let View { id, .. } = b.view();
+/// let View { id, .. } = b.membership().view();
 /// assert!(id == view && id != alone);
 /// # Ok(())
 /// # }
@@ -61,6 +63,16 @@ pub struct ViewChanges {
 }
 
 impl ViewChanges {
+    pub(super) fn new(cluster: &Cluster, window: Duration) -> Self {
+        let held = &cluster.0.held;
+        Self {
+            changes: cluster.member_changes(),
+            batcher: ViewBatcher::new(window, held.config.swim.budget.period() * 2),
+            clock: held.clock.clone(),
+            first_join: Arc::clone(&held.first_join),
+        }
+    }
+
     /// The next batch; `None` once the node has ended.
     ///
     /// # Cancel safety
@@ -88,24 +100,9 @@ impl ViewChanges {
 
 /// # Views of the membership
 impl Cluster {
-    /// The members that are present now, and the id of that set.
-    #[must_use]
-    pub fn view(&self) -> View {
-        let mut members = self.members();
-        members.retain(|member| member.state.keeps_its_place());
-        View { id: ViewId::of(members.iter().map(|member| (&member.node, member.life))), members }
-    }
-
     /// The changes of the view, collected for 100 ms each. A batch with a failure waits up to two probe periods longer
     /// while other members are suspected, so that members that die together are reported together.
     pub fn view_changes(&self) -> ViewChanges {
-        self.view_changes_within(WINDOW)
-    }
-
-    /// As [`view_changes`](Self::view_changes), collected for `window`.
-    pub fn view_changes_within(&self, window: Duration) -> ViewChanges {
-        let batcher = ViewBatcher::new(window, self.0.config.swim.budget.period() * 2);
-        let (clock, first_join) = (self.0.clock.clone(), Arc::clone(&self.0.first_join));
-        ViewChanges { changes: self.member_changes(), batcher, clock, first_join }
+        ViewChanges::new(self, WINDOW)
     }
 }

@@ -3,8 +3,10 @@
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
-use cluster_pool::link::LinkStream;
-use cluster_pool::{Context, Link, LinkClass, Router, StreamServer};
+use cluster_pool::link::{Link, LinkStream};
+use cluster_pool::pool::StreamServer;
+use cluster_pool::transport::LinkClass;
+use cluster_pool::{Context, Router};
 use tokio::sync::SetOnce;
 
 use super::{Cluster, Inner};

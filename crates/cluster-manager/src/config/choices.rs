@@ -1,6 +1,7 @@
 //! Settings whose value is one of a few words.
 
-use cluster_pool::{Congestion, OverTcp, Overflow};
+use cluster_pool::peer::Overflow;
+use cluster_pool::transport::{Congestion, OverTcp};
 use serde::Deserialize;
 
 /// When packets go over TCP.

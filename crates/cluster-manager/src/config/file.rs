@@ -1,17 +1,18 @@
 //! Settings in a TOML file: a profile, and the differences from it. Every key has the name of the field that it sets.
 //! Unknown keys and invalid values are errors.
 
-mod address;
-mod process_keys;
-mod text;
+pub(crate) mod address;
+pub(crate) mod process_keys;
+pub(crate) mod text;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_failure::{BackoffConfig, BreakerConfig, ConfigError, Jitter, PauseBudget};
+use cluster_failure::breaker::BreakerConfig;
+use cluster_failure::{BackoffConfig, ConfigError, Jitter, PauseBudget};
 use cluster_lease::Roster;
-use cluster_pool::display_chain;
-use cluster_pool::input::without_tokens;
+use cluster_pool::identity::internal::display_chain;
+use cluster_pool::identity::internal::input::without_tokens;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -20,12 +21,9 @@ use super::readiness::Readiness;
 pub use super::units::{Size, Span};
 use super::{ClusterConfig, InvalidConfig, Profile};
 use crate::joining::join::JoinSeed;
-#[doc(hidden)]
-pub use address::Address;
-#[doc(hidden)]
-pub use process_keys::settings_in_meta;
-#[doc(hidden)]
-pub use text::parse;
+pub(crate) use address::Address;
+pub(crate) use process_keys::settings_in_meta;
+pub(crate) use text::parse;
 
 /// What [`ClusterConfig::from_toml`] reads. The agent reads each of these keys in the same way.
 #[derive(Debug, Default, Deserialize)]
@@ -365,7 +363,7 @@ impl ClusterConfig {
     ///     "#,
     /// )?;
     /// assert_eq!(config.peers.queue_len_max, 1000);
-    /// # Ok::<(), cluster_manager::config::FileError>(())
+    /// # Ok::<(), cluster_manager::config::file::FileError>(())
     /// ```
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 
-/// How much of its cluster a node must reach to stay [ready](crate::Health::is_ready) once it has joined. Members that
+/// How much of its cluster a node must reach to stay [ready](crate::health::Health::is_ready) once it has joined. Members that
 /// have left, or whose kernel has reported their end, are not missed under any policy.
 ///
 /// This is for load balancers. To act alone on behalf of the cluster, use [`standing`](crate::Cluster::standing).
@@ -17,7 +17,8 @@ use serde::Deserialize;
 /// the same moment. It can then turn unready.
 ///
 /// ```
-/// use cluster_manager::{ClusterConfig, Profile, Readiness};
+/// use cluster_manager::config::Readiness;
+/// use cluster_manager::{ClusterConfig, Profile};
 ///
 /// let mut config = ClusterConfig::new(Profile::Lan);
 /// config.readiness = Readiness::Majority;

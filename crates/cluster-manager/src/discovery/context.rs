@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_gossip::SharedNodeRegistry;
-use cluster_pool::{Spawner, WeakPool};
+use cluster_pool::Spawner;
+use cluster_pool::pool::WeakPool;
 use cluster_types::{Claim, Seed};
 use futures_util::future::join_all;
 use tokio::sync::mpsc;

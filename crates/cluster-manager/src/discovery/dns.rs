@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use futures_util::future::join_all;
 use hickory_resolver::proto::rr::{RData, RecordType};
 
@@ -36,7 +36,8 @@ enum Asked {
 /// A node may notice a change two minutes after the resolver begins to return it. An explicit join acts at once.
 ///
 /// ```no_run
-/// use cluster_manager::{Cluster, Credentials, DnsDiscovery, Profile, StartError};
+/// use cluster_manager::discovery::DnsDiscovery;
+/// use cluster_manager::{Cluster, Credentials, Profile, StartError};
 ///
 /// # async fn start(credentials: Credentials, own: std::net::SocketAddr) -> Result<Cluster, StartError> {
 /// // Each address of the name is a member.

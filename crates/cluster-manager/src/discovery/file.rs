@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_pool::input;
+use cluster_pool::identity::internal::input;
 
 use super::{Discovery, DiscoveryError};
 use crate::joining::join::JoinSeed;
@@ -19,7 +19,8 @@ const FILE_MIB_MAX: u64 = 1;
 /// up to 1 MiB.
 ///
 /// ```no_run
-/// use cluster_manager::{Cluster, Credentials, FileDiscovery, Profile};
+/// use cluster_manager::discovery::FileDiscovery;
+/// use cluster_manager::{Cluster, Credentials, Profile};
 ///
 /// async fn start(credentials: Credentials) -> Result<Cluster, Box<dyn std::error::Error>> {
 ///     let seeds = FileDiscovery::new("/etc/cluster/seeds"); // read for as long as the node lives
@@ -89,7 +90,7 @@ mod tests {
         let found = discovery.find().await.unwrap();
         assert_eq!(found, ["10.0.0.1:7946", "db-1.internal:7946"].map(|s| s.parse::<JoinSeed>().unwrap()));
         std::fs::write(&path, "10.0.0.1:7946\n10.0.0\n").unwrap();
-        let wrong = cluster_pool::display_chain(&discovery.find().await.unwrap_err());
+        let wrong = cluster_pool::identity::internal::display_chain(&discovery.find().await.unwrap_err());
         assert!(wrong.contains("seeds line 2 needs to be corrected: \"10.0.0\" is not a valid seed"), "{wrong}");
         std::fs::write(&path, "#".repeat(1024 * 1024 + 1)).unwrap();
         assert!(discovery.find().await.unwrap_err().to_string().contains("longer than 1 MiB"));

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_failure::{Backoff, BackoffConfig, Jitter};
-use cluster_pool::display_chain;
+use cluster_pool::identity::internal::display_chain;
 use cluster_types::Seed;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

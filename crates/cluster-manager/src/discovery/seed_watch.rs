@@ -9,7 +9,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_pool::{ConnectError, ConnectionError, DialError, Hello};
+use cluster_pool::Hello;
+use cluster_pool::pool::DialError;
+use cluster_pool::transport::{ConnectError, ConnectionError};
 use cluster_types::Instant;
 use futures_util::future::join_all;
 

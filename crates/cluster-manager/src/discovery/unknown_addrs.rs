@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_types::seed::Rng;
-use cluster_types::{Instant, Seed};
+use cluster_types::{Instant, Rng, Seed};
 
 /// The number of addresses tried at once: a quarter of the dials that a pool allows in flight.
 const AT_ONCE: usize = 16;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_gossip::swim::LeaveProgress;
-use cluster_gossip::{BroadcastError, ForgetError, Grounds};
+use cluster_gossip::{BroadcastError, ForgetError, Grounds, LeaveProgress};
 use cluster_types::{Instant, MetadataError, NodeId};
 use tokio::sync::oneshot;
 

@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-use cluster_pool::{CloseCode, DialTarget};
+use cluster_pool::pool::DialTarget;
+use cluster_pool::transport::CloseCode;
 use cluster_sites::planted;
 use cluster_types::{Claim, NodeId, State};
 

@@ -1,6 +1,6 @@
 //! Assembles the node's health from all components that know a part of it.
 
-use cluster_pool::Way;
+use cluster_pool::transport::Way;
 
 use super::Driver;
 use crate::report::health::Health;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_pool::router::ClientHold;
+use cluster_pool::internal::ClientHold;
 
 use crate::engine::Engine;
 use crate::joining::first_join::FirstJoin;

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::Keys;
-use cluster_pool::Link;
-use cluster_pool::link::LinkId;
-use cluster_types::sync::Mutex;
+use cluster_pool::link::{Link, LinkId};
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Life, NodeId};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};

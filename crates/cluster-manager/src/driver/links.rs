@@ -3,9 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cluster_gossip::seal::Proof;
-use cluster_gossip::{PeerInfo, Seal as _};
-use cluster_pool::{CloseCode, DialError, Hello, HelloError, InboundRequest, Link, PoolEvent};
+use cluster_gossip::{PeerInfo, Proof, Seal as _};
+use cluster_pool::Hello;
+use cluster_pool::hello::HelloError;
+use cluster_pool::link::Link;
+use cluster_pool::pool::{DialError, InboundRequest, PoolEvent};
+use cluster_pool::transport::CloseCode;
 use cluster_sites::planted;
 use cluster_types::{EventKind, Instant, JoinFailure, NodeId};
 
@@ -123,7 +126,7 @@ impl Driver {
             self.reach.note_report(request.link.node(), &request.frame.body);
             return request.answer(reach::KIND, Vec::new());
         }
-        if request.frame.kind == cluster_gossip::keys::KIND {
+        if request.frame.kind == cluster_gossip::internal::keys::KIND {
             return self.keys.handle_request(request);
         }
         if request.frame.kind == crate::services::keys::KeySpace::FABRIC.kind {

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cluster_pool::{ConnectionPool, Link};
+use cluster_pool::ConnectionPool;
+use cluster_pool::link::Link;
 use cluster_types::{Instant, NodeId};
 use futures_util::future::join_all;
 use tokio::sync::mpsc;

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use cluster_gossip::Seal;
-use cluster_gossip::seal::{CertificateTag, Checked, Proof};
-use cluster_pool::identity::{Signature, SignatureCheck, Signatures};
+use cluster_gossip::{CertificateTag, Checked, Proof, Seal};
+use cluster_pool::identity::internal::{Signature, SignatureCheck, Signatures};
 use cluster_types::NodeId;
 
 use crate::machine::host::WallClock;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster_gossip::MajorityStanding as Known;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Instant, NodeId};
 use tokio::sync::Notify;
 

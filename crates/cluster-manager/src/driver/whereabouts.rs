@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cluster_pool::{DialError, HelloError, Link};
+use cluster_pool::hello::HelloError;
+use cluster_pool::link::Link;
+use cluster_pool::pool::DialError;
 use cluster_types::{JoinFailure, NodeId};
 
 use crate::engine::Engine;

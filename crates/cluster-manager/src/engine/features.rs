@@ -12,8 +12,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_gossip::keys::KEYS;
-use cluster_gossip::seal::PROOFS;
+use cluster_gossip::internal::keys::KEYS;
+use cluster_gossip::internal::seal::PROOFS;
 use cluster_types::{EventKind, Facts, Feature, Features, Instant, Member, NodeId, State};
 
 use super::leases::LEASES;

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_pool::DialTarget;
+use cluster_pool::pool::DialTarget;
 use cluster_types::{EventKind, Instant, JoinFailure, NodeId};
 
 use super::{DialFailure, Engine, Output};

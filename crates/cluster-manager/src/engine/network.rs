@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_gossip::{PeerInfo, RequestToken};
-use cluster_pool::DialTarget;
+use cluster_pool::pool::DialTarget;
 use cluster_types::{Incarnation, Instant, Life, NodeId};
 
 use super::Engine;

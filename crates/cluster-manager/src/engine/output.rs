@@ -2,9 +2,8 @@
 
 use std::net::SocketAddr;
 
-use cluster_gossip::seal::Proof;
-use cluster_gossip::{RequestToken, Statement};
-use cluster_pool::DialTarget;
+use cluster_gossip::{Proof, RequestToken, Statement};
+use cluster_pool::pool::DialTarget;
 use cluster_types::{Claim, EventKind, JoinFailure, Life, NodeId};
 
 use crate::joining::join::{JoinReport, SeedFailure};

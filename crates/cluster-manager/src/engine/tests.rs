@@ -2,7 +2,7 @@
 
 use super::*;
 use cluster_gossip::MajorityStanding;
-use cluster_gossip::wire::{DatagramKind, DatagramWriter, Update};
+use cluster_gossip::internal::wire::{DatagramKind, DatagramWriter, Update};
 use cluster_types::{Incarnation, Life};
 
 fn at(ms: u64) -> Instant {

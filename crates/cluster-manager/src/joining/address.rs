@@ -3,14 +3,13 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-pub use super::address_search::AddressError;
+pub(crate) use super::address_search::AddressError;
 use super::address_search::{AddressSearch, is_host_local, source_towards};
 use super::interfaces;
 use super::join::JoinSeed;
 
 /// The default port on every interface: of both families, if the system has IPv6.
 #[must_use]
-#[doc(hidden)]
 pub fn everywhere() -> SocketAddr {
     let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
     let ip = if has_ipv6 { IpAddr::V6(Ipv6Addr::UNSPECIFIED) } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
@@ -19,7 +18,6 @@ pub fn everywhere() -> SocketAddr {
 
 /// An address of this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct MachineAddress {
     /// The name of its interface.
     pub interface: String,
@@ -33,7 +31,6 @@ pub struct MachineAddress {
 ///
 /// # Errors
 /// The system does not list them.
-#[doc(hidden)]
 pub fn of_machine() -> io::Result<Vec<MachineAddress>> {
     let lasting = interfaces::list_with_loopback()?.into_iter().filter(|own| !own.is_expiring);
     let addresses = lasting.map(|own| MachineAddress {
@@ -51,7 +48,6 @@ pub fn of_machine() -> io::Result<Vec<MachineAddress>> {
 ///
 /// # Cancel safety
 /// Safe.
-#[doc(hidden)]
 pub async fn search(bound: IpAddr, seeds: Vec<JoinSeed>) -> Result<(IpAddr, Option<IpAddr>), AddressError> {
     let found = AddressSearch::new(bound, seeds).wait().await?;
     Ok((found.ip, found.also))

@@ -8,8 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_pool::SystemResolver;
-use cluster_types::sync::Mutex;
+use cluster_pool::resolver::SystemResolver;
+use cluster_types::internal::sync::Mutex;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -298,7 +298,7 @@ mod tests {
     struct SlowResolver(Duration);
 
     #[async_trait::async_trait]
-    impl cluster_pool::Resolver for SlowResolver {
+    impl cluster_pool::resolver::Resolver for SlowResolver {
         async fn resolve(&self, _: &str) -> Result<Vec<SocketAddr>, String> {
             tokio::time::sleep(self.0).await;
             Ok(vec![(Ipv4Addr::LOCALHOST, 5432).into()])

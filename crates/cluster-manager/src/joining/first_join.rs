@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_pool::router::ClientHold;
+use cluster_pool::internal::ClientHold;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 

@@ -11,8 +11,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_failure::{Backoff, BackoffConfig, Jitter};
-use cluster_types::seed::Rng;
-use cluster_types::{Instant, JoinFailure, NodeId};
+use cluster_types::{Instant, JoinFailure, NodeId, Rng};
 
 pub use failure::SeedFailure;
 pub use seed::{JoinSeed, SeedError};

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_failure::{Backoff, BackoffConfig};
-use cluster_pool::DialTarget;
+use cluster_pool::pool::DialTarget;
 use cluster_sites::{reachable, sometimes};
 use cluster_types::{Instant, JoinFailure, NodeId, Seed};
 

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use cluster_pool::Resolver;
-use cluster_types::sync::Mutex;
+use cluster_pool::resolver::Resolver;
+use cluster_types::internal::sync::Mutex;
 use futures_util::future::{BoxFuture, select_all};
 use tokio::time::Instant;
 

@@ -11,8 +11,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_gossip::SharedNodeRegistry;
-use cluster_gossip::wire::Request;
-use cluster_pool::{Admission, CloseCode, Hello, LinkClass, Refusal, WeakPool};
+use cluster_gossip::internal::wire::Request;
+use cluster_pool::Hello;
+use cluster_pool::hello::{Admission, Refusal};
+use cluster_pool::pool::WeakPool;
+use cluster_pool::transport::{CloseCode, LinkClass};
 use cluster_types::{Claim, Life, NodeId};
 use futures_util::future::join_all;
 use tokio::sync::SetOnce;

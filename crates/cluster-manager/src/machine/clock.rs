@@ -14,9 +14,10 @@ use cluster_types::Instant;
 /// monotonic clock.
 ///
 /// ```
+/// use cluster_manager::host::WallClock;
 /// use cluster_manager::pool::identity::Validity;
 /// use cluster_manager::pool::{QuicConfig, QuicTransport};
-/// use cluster_manager::{Cluster, Host, Profile, WallClock};
+/// use cluster_manager::{Cluster, Host, Profile};
 /// use std::sync::Arc;
 /// use std::time::{Duration, UNIX_EPOCH};
 ///
@@ -57,13 +58,13 @@ pub trait WallClock: Send + Sync + fmt::Debug {
     }
 
     /// Whether an address belongs to this machine now. Default: always. A node whose address has gone reports it in its
-    /// [health](crate::Health::address_gone).
+    /// [health](crate::health::Health::address_gone).
     fn has_address(&self, _ip: IpAddr) -> bool {
         true
     }
 
     /// How long a CPU quota has kept this process from running, in total. Default: never. A node whose quota is too
-    /// small is slow, and reports it in its [health](crate::Health::withheld).
+    /// small is slow, and reports it in its [health](crate::health::Health::withheld).
     fn withheld(&self) -> Duration {
         Duration::ZERO
     }

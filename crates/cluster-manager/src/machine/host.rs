@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use cluster_pool::{Resolver, RuntimeSpawner, Spawner, SystemResolver, Transport};
+use cluster_pool::resolver::{Resolver, SystemResolver};
+use cluster_pool::transport::RuntimeSpawner;
+use cluster_pool::{Spawner, Transport};
 
-#[cfg(feature = "mock")]
-pub use super::clock::MockWallClock;
 use super::clock::SystemWallClock;
-pub use super::clock::WallClock;
+pub(crate) use super::clock::WallClock;
 use super::lifelines::Lifelines;
 use super::storage::{Storage, SystemStorage};
 

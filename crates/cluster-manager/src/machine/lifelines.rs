@@ -10,7 +10,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::{Acceptor, Keys, Lifeline};
-use cluster_pool::display_chain;
+use cluster_pool::identity::internal::display_chain;
 
 /// Waits for the end of a lifeline.
 pub type LifelineEnded = Pin<Box<dyn Future<Output = LifelineEnd> + Send>>;
@@ -25,8 +25,8 @@ pub(crate) type OwnLifelines = Option<Arc<dyn Lifelines>>;
 /// ```
 /// use async_trait::async_trait;
 /// use cluster_lifeline::Keys;
-/// use cluster_manager::failure::{PortProbe, LifelineEnd};
-/// use cluster_manager::{LifelineEnded, Lifelines};
+/// use cluster_manager::failure::{LifelineEnd, PortProbe};
+/// use cluster_manager::host::{LifelineEnded, Lifelines};
 /// use std::collections::BTreeSet;
 /// use std::net::SocketAddr;
 /// use tokio::sync::watch;

@@ -47,7 +47,8 @@ impl Withheld {
 #[cfg(target_os = "linux")]
 pub(crate) fn withheld_by_the_system() -> Duration {
     /// The quotas are those of the process, whichever node asks.
-    static GROUPS: cluster_types::sync::Mutex<Groups> = cluster_types::sync::Mutex::new(Groups::new());
+    static GROUPS: cluster_types::internal::sync::Mutex<Groups> =
+        cluster_types::internal::sync::Mutex::new(Groups::new());
     let mut known = GROUPS.lock();
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let read = |file: String| std::fs::read_to_string(&file).ok().map(|stat| (file, throttled(&stat)));

@@ -22,7 +22,7 @@ use files::SystemFiles;
 ///
 /// ```
 /// use async_trait::async_trait;
-/// use cluster_manager::{Storage, SystemStorage};
+/// use cluster_manager::host::{Storage, SystemStorage};
 /// use std::io;
 /// use std::path::{Path, PathBuf};
 /// use std::sync::atomic::{AtomicUsize, Ordering};
@@ -127,7 +127,7 @@ pub struct SystemStorage;
 #[async_trait]
 impl Storage for SystemStorage {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        cluster_pool::input::read(path, FILE_MIB_MAX).map(|bytes| bytes.to_vec())
+        cluster_pool::identity::internal::input::read(path, FILE_MIB_MAX).map(|bytes| bytes.to_vec())
     }
 
     async fn read_async(&self, path: &Path) -> io::Result<Vec<u8>> {

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use super::{Problem, ProblemKind};
 
@@ -25,7 +25,8 @@ pub enum Severity {
 /// keep the node alive.
 ///
 /// ```
-/// use cluster_manager::{Cluster, ProblemKind, Severity};
+/// use cluster_manager::health::{ProblemKind, Severity};
+/// use cluster_manager::Cluster;
 ///
 /// const STORE_DOWN: ProblemKind = ProblemKind::new("store_down");
 ///
@@ -57,16 +58,15 @@ impl ProblemSlot {
         *self.content.lock() = Some((severity, self.kind.with(text)));
     }
 
-    /// As [`set`](Self::set), for a text that may quote users' data.
-    #[doc(hidden)]
-    pub fn set_private(&self, severity: Severity, text: impl Into<String>) {
-        *self.content.lock() = Some((severity, Problem { is_private: true, ..self.kind.with(text) }));
-    }
-
     /// Withdraws the problem.
     pub fn clear(&self) {
         *self.content.lock() = None;
     }
+}
+
+/// As `set`, for a text that may quote users' data.
+pub fn set_private(slot: &ProblemSlot, severity: Severity, text: impl Into<String>) {
+    *slot.content.lock() = Some((severity, Problem { is_private: true, ..slot.kind.with(text) }));
 }
 
 /// All slots of a node.

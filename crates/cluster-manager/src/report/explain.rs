@@ -6,14 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_gossip::{Grounds, Probing};
-use cluster_pool::{Link, PeerReport, Way};
+use cluster_pool::link::Link;
+use cluster_pool::peer::PeerReport;
+use cluster_pool::transport::Way;
 use cluster_types::{Accusation, Event, EventKind, Evidence, Finding, HealthFault, Instant, NodeId, State};
 
 /// Everything this node knows about a member, and why. Its `Display` is a few lines for people. Time spans end at the
 /// moment of the question.
 ///
 /// ```
-/// use cluster_manager::{Cluster, ExplainError, Explanation, LinkReport};
+/// use cluster_manager::explain::{ExplainError, Explanation, LinkReport};
+/// use cluster_manager::Cluster;
 ///
 /// // One line for an alert.
 /// fn in_short(Explanation { grounds, link, .. }: &Explanation) -> String {

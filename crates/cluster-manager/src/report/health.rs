@@ -10,16 +10,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_gossip::SwimStats;
-use cluster_gossip::swim::ClockOffset;
-use cluster_pool::identity::RenewalStatus;
-use cluster_pool::{Stall, TooOldPeers, Way};
+use cluster_gossip::{ClockOffset, SwimStats};
+use cluster_pool::pool::{RenewalStatus, TooOldPeers};
+use cluster_pool::router::Stall;
+use cluster_pool::transport::Way;
 use cluster_types::{JoinFailure, NodeId};
 
 use crate::config::readiness::Readiness;
 use crate::problem::{Problem, Severity};
 use crate::services::keys::KeyStatus;
-use crate::services::shards::{ShardGroup, ShardStats};
+use crate::services::leading::ShardStats;
+use crate::services::shards::ShardGroup;
 pub use discovery::DiscoveryStatus;
 pub(crate) use discovery::{NameFailure, SERVER_SILENT};
 pub(crate) use features::FeatureBlock;
@@ -28,7 +29,8 @@ pub use quorum::Quorum;
 /// A node's health. Its `Display` is one line, followed by one for each problem.
 ///
 /// ```
-/// use cluster_manager::{Cluster, Health};
+/// use cluster_manager::health::Health;
+/// use cluster_manager::Cluster;
 ///
 /// // The answer for an orchestrator.
 /// fn answer(health: &Health) -> &'static str {
@@ -44,7 +46,7 @@ pub use quorum::Quorum;
 /// let cluster = Cluster::local("a", &Cluster::local_authority("demo")?).start().await?;
 /// assert_eq!(answer(&cluster.health().await), "ready");
 ///
-/// cluster.set_healthy(false).await; // says the application
+/// cluster.this_node().set_healthy(false).await; // says the application
 /// let health = cluster.health().await;
 /// assert_eq!(answer(&health), "send no work for now");
 /// assert!(!health.problems().is_empty(), "it says what is wrong");
@@ -60,7 +62,7 @@ pub struct Health {
     pub leaving: bool,
     /// Whether another live process has its name.
     pub name_lost: bool,
-    /// Whether the application is healthy, according to the last [`set_healthy`](crate::Cluster::set_healthy).
+    /// Whether the application is healthy, according to the last [`set_healthy`](crate::cluster::ThisNode::set_healthy).
     pub application_healthy: bool,
     /// Whether a join is in progress and no seed has accepted this node yet.
     pub joining: bool,
@@ -158,7 +160,7 @@ pub struct Health {
     pub withheld: Duration,
     /// The same since its control group was created.
     pub withheld_total: Duration,
-    pub(crate) buffer_shortage: cluster_pool::quic::BufferShortage,
+    pub(crate) buffer_shortage: cluster_pool::transport::internal::BufferShortage,
     /// How long this node's certificate is still accepted; zero if it has expired or is not valid yet. `None` if
     /// unknown.
     pub certificate_left: Option<Duration>,
@@ -184,7 +186,7 @@ pub struct Health {
     /// Messages and requests that have made no progress for ten seconds, by member and channel.
     pub stalls: Vec<Stall>,
     /// The handlers that have lately refused a client, because their channels are closed to clients.
-    pub(crate) refused_clients: Vec<cluster_pool::router::RefusedClient>,
+    pub(crate) refused_clients: Vec<cluster_pool::internal::RefusedClient>,
     /// Counters of the membership core.
     pub stats: SwimStats,
     /// Members that are ignored for a while, because they kept making false claims about others.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

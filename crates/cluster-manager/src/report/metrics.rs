@@ -68,7 +68,8 @@ pub struct Sample {
 /// All metrics of a node, or [of a client](Self::of_client), at one moment.
 ///
 /// ```
-/// use cluster_manager::{Cluster, Metrics};
+/// use cluster_manager::metrics::Metrics;
+/// use cluster_manager::Cluster;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -11,11 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_gossip::keys::{KeyBatch, KeyError, MemberKeys};
-use cluster_pool::InboundRequest;
+use cluster_gossip::member_keys::{KeyBatch, KeyError, MemberKeys};
+use cluster_pool::pool::InboundRequest;
 use cluster_types::{Life, NodeId};
 
-pub use cluster_gossip::keys::{KEY_LEN_MAX, KEY_OVERHEAD, Lack, MEMBER_SIZE_MAX, TOTAL_SIZE_MAX, VALUE_LEN_MAX};
 pub use observer::KeyObserver;
 pub(crate) use observer::{ObserveKeys, PREFIX_HEADER, send_changes};
 pub(crate) use shared::KeyContext;
@@ -49,7 +48,8 @@ pub(crate) const KEYS_AWAITED: &str = "a watch of member keys cannot catch up wh
 /// An application that blocks its runtime delays the sending, forwarding and expiry of keys. Use `spawn_blocking`.
 ///
 /// ```
-/// use cluster_manager::{Cluster, KeyBatch, KeyChange, KeyEntry, KeyError, KeyEvent, KeyWatch, Keys};
+/// use cluster_manager::keys::{KeyBatch, KeyChange, KeyEntry, KeyWatch};
+/// use cluster_manager::{Cluster, KeyError, KeyEvent, Keys};
 /// use std::time::Duration;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
@@ -152,7 +152,8 @@ impl Keys {
     /// All keys of a member at their present version; `None` if it never set one, or none has arrived.
     ///
     /// ```
-    /// use cluster_manager::{Keys, MemberKeys};
+    /// use cluster_manager::keys::MemberKeys;
+    /// use cluster_manager::Keys;
     ///
     /// fn is_primary_of_all_its_shards(keys: &Keys, node: &str) -> bool {
     ///     keys.of(node).is_some_and(|keys: MemberKeys| keys.scan("shard/").all(|(_, role)| role == "primary"))
@@ -184,12 +185,12 @@ impl Keys {
     ///
     /// # When this node is cut off
     /// A node that is cut off loses the others' keys when it declares those members failed. To go on using the keys
-    /// that you last saw, drop the watch once [`contact_epoch`](crate::Cluster::contact_epoch) differs from when it
+    /// that you last saw, drop the watch once [`contact_epoch`](crate::membership::Membership::contact_epoch) differs from when it
     /// began. Begin a new one when that returns `Some` again. A `KeyObserver` keeps the last keys without this step.
     ///
     /// If one machine of a two-node cluster vanishes, the surviving node assumes that it is cut off. A new watch there
     /// does not report `CaughtUp`, and health shows `keys_awaited`. To end the wait, remove the lost member with
-    /// [`forget`](crate::Cluster::forget). To prevent the wait, enable the setting `go_on_alone`.
+    /// [`forget`](crate::membership::Membership::forget). To prevent the wait, enable the setting `go_on_alone`.
     pub fn watch(&self, prefix: &str) -> KeyWatch {
         let watch = KeyWatch::new(Arc::clone(&self.0), prefix);
         task::wake(&self.0);
@@ -201,7 +202,7 @@ impl Keys {
         KeyWatch::new(Arc::clone(&self.0), prefix)
     }
 
-    /// Limits the size of the other members' keys that this node holds; [`TOTAL_SIZE_MAX`] at first. The keys of a
+    /// Limits the size of the other members' keys that this node holds; [`TOTAL_SIZE_MAX`](cluster_gossip::member_keys::TOTAL_SIZE_MAX) at first. The keys of a
     /// member that do not fit are left out as a whole, and [`health`](crate::Cluster::health) names it. Keys that are
     /// held stay until they grow.
     pub fn set_total_size_max(&self, bytes: usize) {

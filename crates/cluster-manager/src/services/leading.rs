@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster_lease::{Lease, Name, Part, Recovery, RecoveryError, Roster};
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Instant, NodeId};
 use futures_util::FutureExt as _;
 use tokio::sync::{Notify, oneshot};
@@ -28,7 +28,7 @@ use tokio_util::task::TaskTracker;
 pub(crate) use candidacy::{Candidacy, Mode};
 pub use error::LeadError;
 pub(crate) use notice::VoterNotice;
-pub use precedence::Precedence;
+pub(crate) use precedence::Precedence;
 pub(crate) use servers::Followed;
 pub use servers::{DurableStats, ShardStats};
 pub use session::{RenewalStart, Session};

@@ -16,13 +16,14 @@ use std::time::Duration;
 use self::breaker::PublishedBreaker;
 use self::itself::{Itself, Place};
 use self::ledger::Ledger;
-use cluster_failure::BreakerState;
+use cluster_failure::breaker::BreakerState;
 use cluster_gossip::SharedNodeRegistry;
+use cluster_gossip::internal::RegistryInternals;
 use cluster_gossip::traits::NodeRegistry;
-use cluster_pool::{
-    ConnectionPool, Own, OwnedPeer, Peer, PeerConfig, PeerEvent, PeerEvents, PeerMetrics, PeerState, Router, Spawner,
-};
-use cluster_types::sync::Mutex;
+use cluster_pool::internal::{PeerInternals, PoolInternals, RouterInternals};
+use cluster_pool::peer::{OwnedPeer, PeerEvent, PeerEvents, PeerMetrics, PeerState};
+use cluster_pool::{ConnectionPool, Own, Peer, PeerConfig, Router, Spawner};
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Delivery, Event, EventKind, Life, Member, NodeId, Seed, State};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;

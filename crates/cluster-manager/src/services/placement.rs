@@ -37,13 +37,14 @@ pub struct Placement(Vec<Place>);
 /// A hash of everything that decides the owners of keys: members, places, zones and weights.
 ///
 /// ```
-/// use cluster_manager::{NodeId, Placement, PlacementId};
+/// use cluster_manager::membership::PlacementId;
+/// use cluster_manager::{NodeId, Placement};
 ///
 /// let node: NodeId = "a".parse()?;
 /// let id = |weight| -> PlacementId { Placement::from_iter([(node.clone(), String::new(), weight)]).id() };
 /// assert!(id(1) == id(1) && id(1) != id(2));
 /// assert_eq!(id(1).to_string().parse(), Ok(id(1)));
-/// # Ok::<(), cluster_manager::IdError>(())
+/// # Ok::<(), cluster_manager::types::IdError>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct PlacementId(u64);
@@ -116,17 +117,40 @@ impl Placement {
         positions.into_iter().map(|position| &self.0[position].node).collect()
     }
 
-    /// All that decides the owners of a key: its 64-bit FNV-1a hash. The draws mix the result.
-    #[doc(hidden)]
+    /// The number of members.
     #[must_use]
-    pub fn hash(key: &[u8]) -> u64 {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether there are no members.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// What `cluster-replicas` needs of [`Placement`].
+pub trait PlacementInternals {
+    /// All that decides the owners of a key: its 64-bit FNV-1a hash. The draws mix the result.
+    #[must_use]
+    fn hash(key: &[u8]) -> u64;
+
+    /// As `owners`, but as positions among the members that have a weight, in the order given.
+    #[must_use]
+    fn owners_of_hash(&self, hash: u64, count: usize) -> Vec<usize>;
+
+    /// The positions of the owners of a key for which the member at each position has drawn this number.
+    #[must_use]
+    fn owners_by_draw(&self, drawn: impl Fn(usize) -> u64, count: usize) -> Vec<usize>;
+}
+
+impl PlacementInternals for Placement {
+    fn hash(key: &[u8]) -> u64 {
         key.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
     }
 
-    /// As [`owners`](Self::owners), but as positions among the members that have a weight, in the order given.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn owners_of_hash(&self, hash: u64, count: usize) -> Vec<usize> {
+    fn owners_of_hash(&self, hash: u64, count: usize) -> Vec<usize> {
         let drawn = |position: usize| {
             let place = &self.0[position];
             let draws = Seed::new(place.draws.get() ^ hash);
@@ -135,10 +159,7 @@ impl Placement {
         self.owners_by_draw(drawn, count)
     }
 
-    /// The positions of the owners of a key for which the member at each position has drawn this number.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn owners_by_draw(&self, drawn: impl Fn(usize) -> u64, count: usize) -> Vec<usize> {
+    fn owners_by_draw(&self, drawn: impl Fn(usize) -> u64, count: usize) -> Vec<usize> {
         let mut ranking: Vec<(u64, usize)> = (0..self.0.len()).map(|position| (drawn(position), position)).collect();
         // Equal draws are practically impossible, but their order must be the same everywhere.
         ranking.sort_by(|(a, one), (b, other)| b.cmp(a).then_with(|| self.0[*one].node.cmp(&self.0[*other].node)));
@@ -156,18 +177,6 @@ impl Placement {
             });
         }
         owners
-    }
-
-    /// The number of members.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Whether there are no members.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
     }
 }
 

@@ -12,15 +12,10 @@ use cluster_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{KeyEntry, KeyEvent, KeyWatch};
-use super::leading::{Candidacy, Followed, LeadError, Leading, Mode, StopReason, Term};
-pub use super::leading::{DurableStats, ShardStats};
-#[doc(hidden)]
-pub use super::leading::{Precedence, RenewalStart, Session};
-#[doc(hidden)]
+use super::leading::{Candidacy, Followed, LeadError, Leading, Mode, Precedence, ShardStats, StopReason, Term};
 pub use arbiter::{Access, Arbiter, ArbiterHost, Grant, Succession};
 pub(crate) use group::groups;
 pub use group::{ShardGroup, ShardMember};
-#[doc(hidden)]
 pub use key::{hash, shard_of};
 
 /// Followed by the group's name and a NUL.
@@ -126,7 +121,6 @@ impl ShardHost {
     }
 
     /// Says which store this node serves the group from. Members see that no later than its next announcement.
-    #[doc(hidden)]
     pub fn announce_store(&self, value: Vec<u8>) {
         let keys = self.leading.directory.keys();
         // These fail only once the node has stopped.
@@ -135,7 +129,6 @@ impl ShardHost {
     }
 
     /// What all members have said of their stores.
-    #[doc(hidden)]
     #[must_use]
     pub fn stores(&self) -> Vec<KeyEntry> {
         self.leading.directory.keys().scan(&self.store_key())
@@ -178,39 +171,33 @@ impl ShardHost {
     }
 
     /// Puts this node first in the queue for a shard's lease.
-    #[doc(hidden)]
     #[must_use]
     pub fn precedence(&self, layout: u64, index: u32) -> Precedence {
         Precedence::new(Arc::clone(&self.leading), Part { group: &self.group, layout, index }.name())
     }
 
     /// Completes [`Term::stopping`] for a shard that is about to move.
-    #[doc(hidden)]
     pub fn begin_move(term: &Term) {
         term.ask_to_stop(StopReason::Moving);
     }
 
     /// Changes what health, the metrics and a shutdown say about this node's server of the group.
-    #[doc(hidden)]
     pub fn update_stats(&self, change: impl FnOnce(&mut ShardStats)) {
         self.leading.servers.update(&self.group, change);
     }
 
     /// Follows whether the application says that it is unhealthy.
-    #[doc(hidden)]
     #[must_use]
     pub fn watch_unhealthy(&self) -> tokio::sync::watch::Receiver<bool> {
         self.leading.servers.is_unhealthy.subscribe()
     }
 
     /// Keeps the group in this node's health while no member serves it, for as long as this host lives.
-    #[doc(hidden)]
     pub fn expect_servers(&self, count: u32) {
         self.followed.get_or_init(|| self.leading.servers.follow(&self.group, count));
     }
 
     /// Notes that this node waits to serve the group, so that its health does not advise starting a server.
-    #[doc(hidden)]
     pub fn note_waiting_server(&self) {
         for followed in self.leading.servers.followed().iter().filter(|followed| followed.name == self.group) {
             followed.has_waiting_server.store(true, Ordering::Relaxed);
@@ -218,7 +205,6 @@ impl ShardHost {
     }
 
     /// Follows whether this node is drained.
-    #[doc(hidden)]
     #[must_use]
     pub fn watch_drained(&self) -> tokio::sync::watch::Receiver<bool> {
         self.leading.servers.is_drained.subscribe()
@@ -226,7 +212,6 @@ impl ShardHost {
 
     /// Whether this node is drained, and a member that is not takes shards of the group as this one divides it, or may
     /// yet be heard of.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_relieved(&self, own: &Announcement) -> bool {
         if !self.leading.servers.is_drained.is_set() {
@@ -242,7 +227,6 @@ impl ShardHost {
     }
 
     /// Whether some server of the group is drained, and could stand in.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_drained_server(&self, own: &NodeId) -> bool {
         let mut drained = drained(&self.leading);
@@ -253,7 +237,6 @@ impl ShardHost {
     }
 
     /// The node's wall clock.
-    #[doc(hidden)]
     #[must_use]
     pub fn wall_clock_ms(&self) -> u64 {
         self.leading.clock.unix_ms()

@@ -4,9 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_pool::identity::{CredentialsUser, Signatures};
-use cluster_pool::{Credentials, ReloadError, Revocations, WeakPool};
-use cluster_types::sync::Mutex;
+use cluster_pool::Credentials;
+use cluster_pool::identity::internal::{CredentialsInternals, Signatures};
+use cluster_pool::identity::{ReloadError, Revocations};
+use cluster_pool::internal::{CredentialsUser, PoolInternals};
+use cluster_pool::pool::WeakPool;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use crate::driver::Command;

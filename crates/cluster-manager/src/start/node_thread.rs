@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 /// How long anybody waits for the thread of a dropped node. It needs half of that, unless a handler blocks it.
 const END_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,10 +10,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use cluster_failure::PortProbe;
 use cluster_lifeline::{Acceptor, Keys, Lifeline, Visitors};
-use cluster_pool::pool::ClientLifelines;
-use cluster_pool::quic::OVER_TCP_WORD;
-use cluster_pool::{QuicTransport, display_chain};
-use cluster_types::sync::Mutex;
+use cluster_pool::QuicTransport;
+use cluster_pool::identity::internal::display_chain;
+use cluster_pool::internal::ClientLifelines;
+use cluster_pool::transport::internal::OVER_TCP_WORD;
+use cluster_types::internal::sync::Mutex;
 
 use crate::machine::lifelines::{LifelineEnded, Lifelines};
 use crate::report::health::Health;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Member, NodeId};
 use tokio::sync::Notify;
 

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use cluster_lease::Record;
-use cluster_pool::input;
+use cluster_pool::identity::internal::input;
 use cluster_sites::planted;
 use cluster_types::{ClusterName, Features, NodeId};
 use serde::{Deserialize, Serialize};
@@ -96,8 +96,9 @@ impl Remembered {
 /// the node is down, or write the first one:
 ///
 /// ```
-/// use cluster_manager::{Features, StateFile};
-/// use cluster_manager::state_file::{Loaded, Remembered};
+/// use cluster_manager::internal::state_file::{Loaded, Remembered};
+/// use cluster_manager::internal::StateFile;
+/// use cluster_manager::types::Features;
 ///
 /// let directory = tempfile::tempdir()?;
 /// let file = StateFile::new(directory.path().join("members.json"), "production".parse()?, "db-1".parse()?);

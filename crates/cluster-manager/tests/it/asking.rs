@@ -75,7 +75,7 @@ async fn only_so_many_are_asked_at_once_and_dropping_the_stream_cancels_them() {
     tokio::time::timeout(TIMEOUT, asked["c"].cancelled()).await.expect("cancelled");
     assert_eq!(Vec::from_iter(asked.keys()), ["a", "b", "c"]);
     assert_eq!(
-        Vec::from_iter(nodes[0].peers().iter().map(|peer| peer.node.to_string())),
+        Vec::from_iter(nodes[0].links().peers().iter().map(|peer| peer.node.to_string())),
         ["b", "c"],
         "d is not dialled"
     );

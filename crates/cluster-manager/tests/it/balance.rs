@@ -3,7 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster_manager::{Channel, Cluster, MemberService, MessageError, PeerError, Request, request_fn};
+use cluster_manager::calls::MemberService;
+use cluster_manager::{Channel, Cluster, MessageError, Request, request_fn};
+use cluster_pool::peer::PeerError;
 use cluster_testkit::{Act, SimNode, Simulation};
 use futures_util::FutureExt;
 use tower::balance::p2c::Balance;

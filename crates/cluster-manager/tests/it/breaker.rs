@@ -7,15 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_manager::failure::BreakerConfig;
+use cluster_manager::failure::breaker::BreakerConfig;
 use cluster_manager::{
     Channel, Cluster, Delivery, Event, EventKind, Host, MemberTable, Message, Outcome, Profile, Router, State,
     Subscription, message_fn,
 };
 use cluster_pool::identity::{ReloadError, Revocations};
-use cluster_pool::transport::{ConnectError, Connection, Incoming};
-use cluster_pool::{Authority, CloseCode, Credentials, LinkClass, Ticket, Transport};
-use cluster_testkit::{MemoryNet, SimNode, Simulation};
+use cluster_pool::transport::{CloseCode, ConnectError, Connection, Incoming, LinkClass};
+use cluster_pool::{Authority, Credentials, Ticket, Transport};
+use cluster_testkit::memory::MemoryNet;
+use cluster_testkit::{SimNode, Simulation};
 use outside_tools::wait::{self, ensure};
 use tokio::time::Instant;
 

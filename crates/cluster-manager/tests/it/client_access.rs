@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cluster_manager::pool::router::ADMIN_HEADER;
-use cluster_manager::pool::{RetryBudget, display_chain};
+use cluster_manager::pool::RetryBudget;
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::pool::internal::ADMIN_HEADER;
 use cluster_manager::{
     Channel, Cluster, ConnectionConfig, ConnectionManager, Context, Fate, Headers, Request, Retry, Router,
     StreamingCall, TypedRequest, request_fn, stream_fn,
 };
+use cluster_pool::internal::RouterInternals;
 use cluster_testkit::TestNet;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

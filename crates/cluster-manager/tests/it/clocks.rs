@@ -35,7 +35,7 @@ fn with_a_clock_off_by(hours: i64, seed: u64) -> StackWorld {
     world
 }
 
-pub(crate) fn health(world: &mut StackWorld, i: usize) -> cluster_manager::Health {
+pub(crate) fn health(world: &mut StackWorld, i: usize) -> cluster_manager::health::Health {
     let cluster = world.cluster(i).clone();
     world.block_on(async move { cluster.health().await })
 }

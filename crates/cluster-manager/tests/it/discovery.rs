@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use cluster_manager::{Authority, Cluster, Discovery, FileDiscovery, FixedDiscovery, State};
+use cluster_manager::discovery::{Discovery, FileDiscovery, FixedDiscovery};
+use cluster_manager::{Authority, Cluster, State};
 use outside_tools::wait::{self, ensure};
 use tokio::sync::mpsc;
 
@@ -140,7 +141,7 @@ impl Discovery for Panics {
         "a planted panic".to_owned()
     }
 
-    async fn find(&self) -> Result<Vec<cluster_manager::JoinSeed>, cluster_manager::DiscoveryError> {
+    async fn find(&self) -> Result<Vec<cluster_manager::JoinSeed>, cluster_manager::discovery::DiscoveryError> {
         panic!("planted")
     }
 
@@ -180,7 +181,7 @@ impl Discovery for Hangs {
         "a disk that hangs".to_owned()
     }
 
-    async fn find(&self) -> Result<Vec<cluster_manager::JoinSeed>, cluster_manager::DiscoveryError> {
+    async fn find(&self) -> Result<Vec<cluster_manager::JoinSeed>, cluster_manager::discovery::DiscoveryError> {
         let (begun, never) = (self.begun.clone(), Arc::clone(&self.never));
         let read = tokio::task::spawn_blocking(move || {
             // The test only needs the first message.
@@ -219,7 +220,7 @@ async fn a_disk_that_hangs_holds_up_no_shutdown() {
 mod dns {
     use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-    use cluster_manager::DnsDiscovery;
+    use cluster_manager::discovery::DnsDiscovery;
     use hickory_resolver::proto::op::{Message, ResponseCode};
     use hickory_resolver::proto::rr::rdata::{A, AAAA, SRV};
     use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
@@ -296,7 +297,7 @@ mod dns {
             let found = discovery.with_name_server(server.addr).find().await;
             let mut found: Vec<String> = found?.iter().map(ToString::to_string).collect();
             found.sort();
-            Ok::<_, cluster_manager::DiscoveryError>(found)
+            Ok::<_, cluster_manager::discovery::DiscoveryError>(found)
         };
         let found = find(DnsDiscovery::addresses("db.test.", 9)).await.expect("found");
         assert_eq!(found, ["127.0.0.1:9", "127.0.0.2:9", "[::1]:9"]);

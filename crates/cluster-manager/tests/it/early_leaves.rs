@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cluster_manager::{Cluster, State};
-use cluster_testkit::net::{Group, Latency};
-use cluster_testkit::{LinkModel, TestNet};
+use cluster_testkit::TestNet;
+use cluster_testkit::net::{Group, Latency, LinkModel};
 use tokio::time::{Instant, sleep};
 
 const MS: Duration = Duration::from_millis(1);

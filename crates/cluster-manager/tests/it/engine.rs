@@ -5,9 +5,10 @@ mod probes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cluster_testkit::internal::{EngineWorldInternals, name_of};
 use cluster_testkit::net::LinkModel;
 use cluster_testkit::scenario::PathFault;
-use cluster_testkit::world::{Reported, name_of};
+use cluster_testkit::world::Reported;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{EventKind, Instant, State};
 use outside_tools::{first_of, sized};

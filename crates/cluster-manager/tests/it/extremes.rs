@@ -7,11 +7,14 @@ mod table;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use cluster_manager::config::Readiness;
+use cluster_manager::discovery::{Discovery, DiscoveryError};
 use cluster_manager::failure::PauseBudget;
-use cluster_manager::shards::{Announcement, shard_of};
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::internal::shards::{Announcement, shard_of};
 use cluster_manager::{
-    Channel, Cluster, ClusterBuilder, ClusterConfig, Discovery, DiscoveryError, JoinSeed, Message, NodeId, Readiness,
-    Roster, StreamingCall, TypedRequest, message_fn,
+    Channel, Cluster, ClusterBuilder, ClusterConfig, JoinSeed, Message, NodeId, Roster, StreamingCall, TypedRequest,
+    message_fn,
 };
 use cluster_testkit::TestNet;
 use futures_util::StreamExt;
@@ -41,7 +44,7 @@ fn extremes() {
         node(async |a| a.shutdown_to_restart(x.span, 5 * S).await);
         node(async |a| timeout(S, a.wait_for(x.usize)).await);
         node(async |a| {
-            let mut changes = a.view_changes_within(x.span);
+            let mut changes = a.membership().view_changes_within(x.span);
             tokio::join!(async { while changes.next().await.is_some() {} }, a.shutdown(5 * S))
         });
         node(async |a| (a.placement(|_| x.u32).id(), a.placement(|_| x.u16.into()).owners("key", x.usize).len()));

@@ -10,7 +10,7 @@ const NEW: Feature = Feature::application(0).unwrap();
 
 /// Whether the feature is on, and how often an event has said so.
 fn seen(node: &Cluster) -> (bool, usize) {
-    let events = node.recent_events();
+    let events = node.membership().recent_events();
     (node.features_on().has(NEW), events.iter().filter(|it| it.kind == EventKind::FeatureOn { feature: NEW }).count())
 }
 
@@ -49,7 +49,7 @@ async fn an_old_node_that_has_failed_keeps_a_feature_off_until_it_is_forgotten()
         assert!(text.contains("application-0") && text.contains("`cluster forget c`"), "{text}");
         assert!(a.health().await.is_ready());
 
-        a.forget(c.node()).await.unwrap();
+        a.membership().forget(c.node()).await.unwrap();
         sleep(60 * S).await;
         assert_eq!(([&a, &b, &newcomer].map(seen), problem(&a).await), ([ON; 3], None));
     }
@@ -70,8 +70,8 @@ async fn an_old_node_keeps_a_feature_off_across_restarts_until_it_is_forgotten_o
         }
         let _c = is_upgraded.then(|| new(&net, "c"));
         if !is_upgraded {
-            a.forget(c.node()).await.unwrap();
-            b.forget(c.node()).await.unwrap();
+            a.membership().forget(c.node()).await.unwrap();
+            b.membership().forget(c.node()).await.unwrap();
         }
         sleep(20 * S).await;
         assert_eq!(([&a, &b].map(seen), problem(&a).await), ([ON; 2], None));
@@ -98,7 +98,7 @@ async fn an_old_node_that_was_forgotten_while_this_one_was_down_keeps_nothing_of
     net.kill("b");
     c.shutdown(5 * S).await;
     sleep(S).await;
-    a.forget(c.node()).await.unwrap();
+    a.membership().forget(c.node()).await.unwrap();
     let b = new(&net, "b");
     sleep(20 * S).await;
     assert_eq!((seen(&b), problem(&b).await), (ON, None));

@@ -3,9 +3,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use cluster_manager::{
-    Channel, Cluster, ClusterBuilder, Context, FixedDiscovery, JoinError, KeyEvent, Router, request_fn,
-};
+use cluster_manager::discovery::FixedDiscovery;
+use cluster_manager::{Channel, Cluster, ClusterBuilder, Context, JoinError, KeyEvent, Router, request_fn};
 use cluster_testkit::scenario::NameFault;
 use cluster_testkit::{SimNode, Simulation, StackConfig, StackWorld};
 use tokio::time::timeout;

@@ -8,10 +8,10 @@ mod snapshots;
 
 use std::sync::Arc;
 
-use cluster_manager::metrics::CLIENT_TABLE;
-use cluster_manager::pool::client::AvoidReason;
-use cluster_manager::pool::{ClientError, RetryBudget};
-use cluster_manager::{ConnectionConfig, MemberInfo, Metadata, Metrics, Observer, Retry, follow_members};
+use cluster_manager::metrics::{CLIENT_TABLE, Metrics};
+use cluster_manager::pool::RetryBudget;
+use cluster_manager::pool::client::{AvoidReason, ClientError};
+use cluster_manager::{ConnectionConfig, MemberInfo, Metadata, Observer, Retry, follow_members};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -3,9 +3,9 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use cluster_manager::shutdown::Phase;
 use cluster_manager::{
-    Authority, Cluster, Delivery, Event, EventKind, JoinError, MemberTable, Metadata, Phase, StartError, State,
-    Subscription,
+    Authority, Cluster, Delivery, Event, EventKind, JoinError, MemberTable, Metadata, StartError, State, Subscription,
 };
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -73,7 +73,7 @@ async fn members_are_seen_from_both_sides_with_round_trips() {
         assert_eq!(members.iter().map(|m| m.node.as_str()).collect::<Vec<_>>(), ["a", "b"]);
         assert!(members.iter().all(|m| m.state == State::Alive));
         let info = seen_by.member(other.node().as_str()).expect("known");
-        assert_eq!(info.addr, other.advertised_addr());
+        assert_eq!(info.addr, other.this_node().advertised_addr());
         assert!(info.rtt.is_some_and(|rtt| rtt > Duration::ZERO));
         assert_eq!(seen_by.member(seen_by.node().as_str()).and_then(|own| own.rtt), None);
     }
@@ -88,7 +88,7 @@ async fn the_first_event_is_not_missed_by_who_asks_from_the_start() {
     let a = start("a", &authority).await;
     // A node with a discovery joins by itself, on a thread of its own: by the time the handle exists, everything has
     // happened.
-    let found = cluster_manager::FixedDiscovery::new([a.local_addr()]);
+    let found = cluster_manager::discovery::FixedDiscovery::new([a.local_addr()]);
     let mut starting = Box::pin(Cluster::local("b", &authority).discover(found).start_subscribed());
     let begun = std::future::poll_fn(|cx| std::task::Poll::Ready(starting.as_mut().poll(cx))).await;
     let probes =
@@ -166,7 +166,7 @@ async fn a_broadcast_is_an_event_at_the_others_and_too_long_a_one_is_refused() {
 async fn an_unhealthy_application_is_reported_by_the_other_members() {
     let (a, b) = pair(&authority()).await;
     let mut events = a.subscribe();
-    b.set_healthy(false).await;
+    b.this_node().set_healthy(false).await;
     until(&mut events, "the report", about("health_check_failed", "b")).await;
     assert_eq!(a.member("b").expect("known").state, State::Alive);
 }
@@ -258,9 +258,13 @@ async fn a_taken_name_ends_the_join_and_the_loser_announces_no_leave() {
     let (a, b) = pair(&authority).await;
     let second = start("b", &authority).await;
     let mut events = a.subscribe();
-    let joined = tokio::time::timeout(TIMEOUT, second.join_retrying([a.local_addr()])).await.expect("it ends");
+    let joined =
+        tokio::time::timeout(TIMEOUT, second.membership().join_retrying([a.local_addr()])).await.expect("it ends");
     assert!(matches!(joined, Err(JoinError::ShuttingDown)), "{joined:?}");
-    assert_eq!(tokio::time::timeout(TIMEOUT, second.name_lost()).await.expect("it is told"), b.advertised_addr());
+    assert_eq!(
+        tokio::time::timeout(TIMEOUT, second.name_lost()).await.expect("it is told"),
+        b.this_node().advertised_addr()
+    );
     second.shutdown(TIMEOUT).await;
     b.shutdown(TIMEOUT).await;
     // The first event about "b" is that the node that held the name has left.
@@ -327,7 +331,7 @@ async fn health_has_the_settings_and_the_certificate_of_the_node() {
     let credentials = authority().issue(&"a".parse().expect("a name"), validity).expect("issued");
     let builder = Cluster::builder(credentials, cluster_manager::Profile::Local).configure(|config| {
         config.bind = ([127, 0, 0, 1], 0).into();
-        (config.expect, config.readiness) = (Some(3), cluster_manager::Readiness::Majority);
+        (config.expect, config.readiness) = (Some(3), cluster_manager::config::Readiness::Majority);
     });
     let health = builder.start().await.expect("it starts").health().await;
     assert_eq!((health.expected, health.readiness.to_string()), (Some(3), "majority".to_owned()));
@@ -342,5 +346,5 @@ async fn health_has_the_settings_and_the_certificate_of_the_node() {
 async fn changes_of_the_view_begin_with_the_members_that_are_present() {
     let (a, b) = pair(&authority()).await;
     let change = tokio::time::timeout(TIMEOUT, a.view_changes().next()).await.expect("in time").expect("a change");
-    assert_eq!((change.joined, change.view), (vec![a.node().clone(), b.node().clone()], a.view().id));
+    assert_eq!((change.joined, change.view), (vec![a.node().clone(), b.node().clone()], a.membership().view().id));
 }

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
 use cluster_manager::Message;
+use cluster_testkit::internal::{EngineWorldInternals, index_of};
 use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::play::run;
-use cluster_testkit::scenario::{Act, Level, Scenario};
-use cluster_testkit::world::{Reported, index_of};
-use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig};
+use cluster_testkit::scenario::{Level, Scenario};
+use cluster_testkit::world::Reported;
+use cluster_testkit::{Act, EngineWorld, StackConfig, StackWorld, WorldConfig};
 use cluster_types::{EventKind, Instant, State};
 use outside_tools::{first_of, sized};
 
@@ -202,7 +203,10 @@ fn a_stopped_process_is_declared_failed_if_two_observers_get_the_whole_forgery_a
     for (deceived, is_declared) in [(vec![0], false), (vec![0, 1], true), (OTHERS.into(), true)] {
         let mut world = met(5, 1, WorldConfig::default()).with_lifelines(true);
         world.pause(E);
-        cluster_testkit::World::act(&mut world, &Act::Forge { at: deceived, about: E, orderly: true, refused: true });
+        cluster_testkit::world::World::act(
+            &mut world,
+            &Act::Forge { at: deceived, about: E, orderly: true, refused: true },
+        );
         world.run_for(secs(2));
         assert_eq!(OTHERS.map(|i| world.state(i, E) == Some(State::Failed)), [is_declared; 4]);
         world.resume(E);

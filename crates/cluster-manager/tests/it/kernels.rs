@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use cluster_testkit::Reported;
+use cluster_testkit::Act;
 use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::play::run;
-use cluster_testkit::scenario::{Act, Level, Scenario};
+use cluster_testkit::scenario::{Level, Scenario};
+use cluster_testkit::world::Reported;
 use cluster_types::{EventKind, Finding};
 use outside_tools::{first_of, sized};
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use cluster_manager::keys::{KeyBatch, KeyObserver, KeyWatch};
 use cluster_manager::pool::identity::Validity;
-use cluster_manager::{Authority, Cluster, KeyBatch, KeyError, KeyEvent, KeyObserver, KeyWatch, StartError};
+use cluster_manager::{Authority, Cluster, KeyError, KeyEvent, StartError};
 use cluster_testkit::TestNet;
 
 use crate::handle::TIMEOUT;
@@ -86,7 +87,7 @@ async fn keys_are_signed_again_with_new_credentials() {
     let mut watch = b.keys().watch("");
     assert_eq!([next(&mut watch).await, next(&mut watch).await], ["a k=1", "caught up"]);
     let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
-    a.reload(&authority.issue(a.node(), Validity::days(now, 60)).expect("issued")).expect("reloaded");
+    a.this_node().reload(&authority.issue(a.node(), Validity::days(now, 60)).expect("issued")).expect("reloaded");
     // The loop answers in order, so it has handled the reload by now.
     a.health().await;
     assert_eq!(a.keys().of("a").map(|keys| keys.version()), Some(2));
@@ -166,9 +167,9 @@ async fn a_client_keeps_its_keys_while_its_node_is_isolated() {
     for _key_then_caught_up in 0..2 {
         assert_eq!(observe(TIMEOUT).await, Some(next(&mut watch).await));
     }
-    b.revoke("a".parse().expect("a name"));
+    b.this_node().revoke("a".parse().expect("a name"));
     assert_eq!(next(&mut watch).await, "a -k departed");
     assert_eq!(observe(Duration::from_millis(300)).await, None);
-    b.forget(a.node()).await.expect("it has failed");
+    b.membership().forget(a.node()).await.expect("it has failed");
     assert_eq!(observe(TIMEOUT).await.as_deref(), Some("a -k departed"));
 }

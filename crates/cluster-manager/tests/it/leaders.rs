@@ -7,8 +7,11 @@ mod shards;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_manager::engine::LeaseSetup;
-use cluster_manager::{Cluster, ClusterConfig, Health, LeadError, Profile, Readiness, Roster, Term};
+use cluster_manager::config::Readiness;
+use cluster_manager::health::Health;
+use cluster_manager::internal::engine::LeaseSetup;
+use cluster_manager::{Cluster, ClusterConfig, LeadError, Profile, Roster, Term};
+use cluster_testkit::internal::EngineWorldInternals;
 use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig};
 
 use crate::clocks::health;
@@ -23,7 +26,7 @@ fn roster_words(health: &Health) -> String {
 }
 
 fn roster(nodes: impl IntoIterator<Item = usize>) -> Roster {
-    Roster::new(nodes.into_iter().map(|i| cluster_testkit::world::name_of(i).to_string())).unwrap()
+    Roster::new(nodes.into_iter().map(|i| cluster_testkit::internal::name_of(i).to_string())).unwrap()
 }
 
 /// Nodes that campaign for one name, and all terms that they have begun.
@@ -310,7 +313,7 @@ fn a_voter_that_is_known_only_from_gossip_is_named_and_there_is_no_leader() {
     world.run_for(20 * S);
     assert_eq!(world.engine(0).lease().0.term("job"), None);
     let problems = roster_words(&world.engine(0).health());
-    let absent = cluster_testkit::world::name_of(3);
+    let absent = cluster_testkit::internal::name_of(3);
     assert!(problems.contains(&format!("voter {absent} (alive) does not answer")), "{problems}");
     assert_eq!(world.count("failed"), 0);
 }

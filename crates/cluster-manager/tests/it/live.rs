@@ -78,7 +78,7 @@ async fn members_are_waited_for_followed_and_messaged_by_role() {
         Some(Change::Down(member)) => assert_eq!(member.node.as_str(), "d"),
         other => panic!("{other:?}"),
     }
-    let first = a.events().next().await;
+    let first = a.membership().events().next().await;
     assert!(matches!(first, Some(Delivery::Snapshot { .. })), "{first:?}");
     a.shutdown(TIMEOUT).await;
     assert_eq!(bounded(TIMEOUT, "the end", stores.into_stream().count()).await, 0);

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use cluster_manager::pool::peer::NotSent;
-use cluster_manager::pool::{CloseCode, PeerError};
+use cluster_manager::pool::peer::{NotSent, PeerError};
+use cluster_manager::pool::transport::CloseCode;
 use cluster_manager::{
     Authority, Channel, Cluster, HandlerError, Message, MessageError, Outcome, Router, TypedMessage, TypedRequest,
     message_fn, request_fn,

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{ClusterConfig, Readiness};
+use cluster_manager::ClusterConfig;
+use cluster_manager::config::Readiness;
 use cluster_testkit::{StackConfig, StackWorld};
 
 use crate::clocks::health;

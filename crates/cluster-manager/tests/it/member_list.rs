@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use cluster_manager::pool::RetryBudget;
-use cluster_manager::pool::router::ADMIN_HEADER;
+use cluster_manager::pool::internal::ADMIN_HEADER;
 use cluster_manager::{
     CallError, Change, Channel, Cluster, ClusterBuilder, ConnectionConfig, ConnectionManager, Context, Headers,
     MemberInfo, Metadata, Request, Retry, Router, State, StreamingCall, TypedRequest, Watch, follow_members,
     request_fn,
 };
+use cluster_pool::internal::RouterInternals;
 use cluster_testkit::TestNet;
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
@@ -104,7 +105,7 @@ async fn a_node_that_starts_gets_the_metadata_of_members_that_are_down() {
         c.shutdown_to_restart(120 * S, 5 * S).await;
         let c = net.start("c", |node| store("c", padding, node).seeds(["a"])).unwrap();
         sleep(30 * S).await;
-        assert_eq!(c.view().id, a.view().id);
+        assert_eq!(c.membership().view().id, a.membership().view().id);
         assert_eq!(c.member("d").map(|d| (d.state, d.metadata_arrived)), Some((state, true)), "{padding} bytes");
         assert_eq!(metadata_of(&c), metadata_of(&a));
         assert_eq!(c.placement(share).id(), a.placement(share).id());
@@ -122,7 +123,7 @@ async fn watches_and_view_changes_follow_a_member_that_was_away_at_the_start() {
         let (mut stores, mut views) = (c.watch_where(|member| share(member) > 0), c.view_changes());
         sleep(5 * S).await;
         assert_eq!(changes(&mut stores), ["a up", "b up"], "{padding} bytes");
-        assert_eq!(timeout(S, views.next()).await.unwrap().unwrap().view, c.view().id);
+        assert_eq!(timeout(S, views.next()).await.unwrap().unwrap().view, c.membership().view().id);
         let (to_b, ends) = (b.node(), Instant::now() + 20 * S);
         let ticket = c.send(to_b, cluster_manager::Message::new(Channel(3), "")).await.unwrap();
 
@@ -130,7 +131,7 @@ async fn watches_and_view_changes_follow_a_member_that_was_away_at_the_start() {
         let outcome = tokio::time::timeout_at(ends, ticket).await.expect("the verdict ends the message");
         assert!(matches!(outcome, cluster_manager::Outcome::NotSent(_)), "{outcome}");
         assert_eq!(changes(&mut stores), ["b down"]);
-        assert_eq!(timeout(S, views.next()).await.unwrap().unwrap().view, c.view().id);
+        assert_eq!(timeout(S, views.next()).await.unwrap().unwrap().view, c.membership().view().id);
     }
 }
 
@@ -240,7 +241,7 @@ async fn what_a_call_has_changed_is_visible_when_it_returns() {
     let [a, b, _c] = stores(&net, 0).await;
     b.shutdown(5 * S).await;
     until(&a, |live| live.len() == 2).await;
-    a.forget(b.node()).await.unwrap();
+    a.membership().forget(b.node()).await.unwrap();
     assert_eq!(a.member("b"), None);
 
     a.set_metadata(Metadata::new([("role", "spare")]).unwrap()).await;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use cluster_manager::pool::Context;
 use cluster_manager::pool::link::LinkStream;
-use cluster_manager::pool::peer::NotSent;
-use cluster_manager::pool::transport::stream_code;
-use cluster_manager::pool::{CloseCode, Context, PeerEvent, StreamHandler};
+use cluster_manager::pool::peer::{NotSent, PeerEvent};
+use cluster_manager::pool::router::StreamHandler;
+use cluster_manager::pool::transport::{CloseCode, stream_code};
 use cluster_manager::{
     Authority, Channel, Cluster, Fate, HandlerError, Message, MessageError, NodeId, Outcome, Received, Request, Router,
     message_fn, request_fn, stream_fn,
@@ -96,7 +97,7 @@ async fn members_talk_by_name() {
     let ticket = back.send(Message::new(Channel(77), "psst")).await.expect("taken");
     assert_eq!(from_b.receive().await.expect("open").body, "psst");
     assert!(matches!(ticket.await, Outcome::Delivered { .. }));
-    assert!(a.peers()[0].to_string().starts_with(&format!("b at {} is connected", b.local_addr())));
+    assert!(a.links().peers()[0].to_string().starts_with(&format!("b at {} is connected", b.local_addr())));
 
     let mut service = a.service(to_b);
     let reply = service.ready().await.expect("there is room").call(Request::new(ECHO, "tower", TIMEOUT)).await;

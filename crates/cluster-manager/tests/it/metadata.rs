@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_testkit::world::name_of;
+use cluster_testkit::internal::name_of;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{EventKind, Metadata};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::Keys;
 use cluster_manager::{Cluster, Host, Profile, State};
-use cluster_testkit::MemoryNet;
+use cluster_testkit::memory::MemoryNet;
 use cluster_testkit::mocks::{MockLifelines, MockResolver};
 use outside_tools::wait;
 use tokio::time::Instant;

@@ -7,12 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_manager::{Cluster, DiscoveryError, Host, Incarnation, JoinError, JoinSeed, Phase, Profile, State};
+use cluster_manager::discovery::DiscoveryError;
+use cluster_manager::shutdown::Phase;
+use cluster_manager::{Cluster, Host, JoinError, JoinSeed, Profile, State};
 use cluster_pool::identity::Validity;
-use cluster_pool::transport::TransportDrops;
-use cluster_pool::{Authority, CloseCode, Credentials, RuntimeSpawner, Spawner, Transport};
-use cluster_testkit::MemoryNet;
+use cluster_pool::transport::{CloseCode, RuntimeSpawner, TransportDrops};
+use cluster_pool::{Authority, Credentials, Spawner, Transport};
+use cluster_testkit::memory::MemoryNet;
 use cluster_testkit::mocks::{MockDiscovery, MockResolver, MockSpawner, MockStorage, MockTransport, MockWallClock};
+use cluster_types::Incarnation;
 use outside_tools::wait::{self, ensure};
 use tokio::time::Instant;
 

@@ -5,10 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_gossip::user_broadcasts::BROADCASTS_MAX;
-use cluster_manager::pool::MESSAGE_LEN_MAX;
+use cluster_gossip::internal::BROADCASTS_MAX;
+use cluster_manager::metrics::Metrics;
+use cluster_manager::pool::router::MESSAGE_LEN_MAX;
 use cluster_manager::{
-    Channel, Cluster, ClusterConfig, Headers, Message, Metrics, NodeId, Request, Router, message_fn, request_fn,
+    Channel, Cluster, ClusterConfig, Headers, Message, NodeId, Request, Router, message_fn, request_fn,
 };
 use metrics_exporter_prometheus::PrometheusBuilder;
 

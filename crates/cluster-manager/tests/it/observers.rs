@@ -1,7 +1,7 @@
 //! A client follows the membership, from node to node.
 
-use cluster_manager::pool::identity::Validity;
-use cluster_manager::pool::{ConnectionConfig, ConnectionManager, Identity, Role};
+use cluster_manager::pool::identity::{Identity, Validity};
+use cluster_manager::pool::{ConnectionConfig, ConnectionManager, Role};
 use cluster_manager::{Authority, Change, Cluster, Metadata, Observer};
 
 use crate::handle::TIMEOUT;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_gossip::user_broadcasts::BROADCAST_LEN_MAX;
-use cluster_testkit::world::name_of;
+use cluster_gossip::BROADCAST_LEN_MAX;
+use cluster_testkit::internal::{EngineWorldInternals, name_of};
 use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig};
 use cluster_types::{Claim, EventKind, Features, NodeId};
 

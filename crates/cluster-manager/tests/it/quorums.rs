@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
+use cluster_manager::calls::{OtherOutcomes, QuorumCaller};
 use cluster_manager::cluster::traits::MockMessenger;
-use cluster_manager::pool::RuntimeSpawner;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::pool::transport::RuntimeSpawner;
+use cluster_manager::types::internal::sync::Mutex;
 use cluster_manager::{
-    Channel, Cluster, Fate, HandlerError, Life, MessageError, NodeId, OrderKey, OtherOutcomes, QuorumCaller, Reply,
-    Request, Router, TypedRequest,
+    Channel, Cluster, Fate, HandlerError, Life, MessageError, NodeId, OrderKey, Reply, Request, Router, TypedRequest,
 };
 use cluster_testkit::TestNet;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_manager::Readiness;
+use cluster_manager::config::Readiness;
 use cluster_testkit::{StackConfig, StackWorld};
 use cluster_types::State;
 

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use cluster_manager::health::ProblemKind;
+use cluster_manager::membership::SeedOutcome;
 use cluster_manager::types::JoinFailure;
-use cluster_manager::{Authority, Cluster, Credentials, Host, JoinError, ProblemKind, Profile, SeedOutcome};
+use cluster_manager::{Authority, Cluster, Credentials, Host, JoinError, Profile};
+use cluster_pool::Transport;
 use cluster_pool::frame::write_frame;
-use cluster_pool::identity::Validity;
-use cluster_pool::{CloseCode, Identity, Revocations, Transport};
-use cluster_testkit::{MemoryNet, MemoryTransport};
+use cluster_pool::identity::{Identity, Revocations, Validity};
+use cluster_pool::transport::CloseCode;
+use cluster_testkit::memory::{MemoryNet, MemoryTransport};
 use outside_tools::wait::{self, ensure};
 use tokio::task::JoinSet;
 
@@ -126,7 +129,7 @@ async fn a_seed_that_is_too_old_is_named_in_the_join_error_and_in_health() {
 
     tokio::select! {
         biased;
-        ended = a.join_retrying([seed]) => panic!("the join has ended: {ended:?}"),
+        ended = a.membership().join_retrying([seed]) => panic!("the join has ended: {ended:?}"),
         () = until_health_says(&a, ProblemKind::JOINING, "upgraded to 0.9.0 first") => {}
     }
 }

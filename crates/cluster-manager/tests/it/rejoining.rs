@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_manager::{Cluster, ClusterBuilder, FixedDiscovery, JoinSeed};
+use cluster_manager::discovery::FixedDiscovery;
+use cluster_manager::{Cluster, ClusterBuilder, JoinSeed};
 use cluster_testkit::TestNet;
 use tokio::time::{sleep, timeout};
 
@@ -15,7 +16,7 @@ async fn forgotten() -> (TestNet, Cluster) {
     sleep(3 * S).await;
     net.kill("b");
     sleep(10 * S).await;
-    a.forget(b.node()).await.unwrap();
+    a.membership().forget(b.node()).await.unwrap();
     drop(b);
     sleep(2 * S).await;
     (net, a)
@@ -66,7 +67,7 @@ async fn a_node_stops_waiting_for_members_that_are_forgotten_or_not_expected() {
         net.partition(&["a"], &["b"]);
         let b = restart(&net, |node| node.configure(|config| config.expect = (!is_expected).then_some(1)));
         if is_expected {
-            b.forget(a.node()).await.unwrap();
+            b.membership().forget(a.node()).await.unwrap();
         }
         timeout(30 * S, b.ready()).await.unwrap().unwrap();
         assert_eq!(places(&b), 1);
@@ -101,7 +102,7 @@ async fn keys_have_owners_once_a_wait_for_members_is_over() {
         tokio::join!(
             async { (b.wait_for(2).await, places(&b) >= 2) },
             async { (c.watch().next().await.is_some(), places(&c) >= 2) },
-            async { (d.view_changes_within(Duration::ZERO).next().await.is_some(), places(&d) >= 2) },
+            async { (d.membership().view_changes_within(Duration::ZERO).next().await.is_some(), places(&d) >= 2) },
             async { (alone.watch().next().await.is_some(), places(&alone) == 1) },
         )
     };

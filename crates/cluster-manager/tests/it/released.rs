@@ -3,11 +3,18 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster_manager::failure::{BackoffConfig, BreakerConfig, Jitter};
+use cluster_manager::config::Readiness;
+use cluster_manager::failure::breaker::BreakerConfig;
+use cluster_manager::failure::{BackoffConfig, Jitter};
+use cluster_manager::internal::StateFile;
+use cluster_manager::internal::state_file::{Loaded, Remembered};
+use cluster_manager::pool::Role;
 use cluster_manager::pool::identity::Validity;
-use cluster_manager::pool::{Congestion, OverTcp, Overflow, Role};
-use cluster_manager::state_file::{Loaded, Remembered};
-use cluster_manager::{ClusterConfig, Features, NodeId, Pki, Readiness, Roster, StateFile, Token, TokenSource, Tokens};
+use cluster_manager::pool::peer::Overflow;
+use cluster_manager::pool::transport::{Congestion, OverTcp};
+use cluster_manager::{ClusterConfig, NodeId, Pki, Roster, Token, TokenSource};
+use cluster_pool::identity::Tokens;
+use cluster_types::Features;
 
 /// Those that have frozen every kind of file. Later ones keep only what they add.
 const RELEASES: [&str; 3] = ["0.1", "0.2.0", "0.3.0"];

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_manager::{Cluster, KeyBatch, KeyEvent};
-use cluster_testkit::net::Bandwidth;
-use cluster_testkit::{LinkModel, SimNode, Simulation};
+use cluster_manager::keys::KeyBatch;
+use cluster_manager::{Cluster, KeyEvent};
+use cluster_testkit::net::{Bandwidth, LinkModel};
+use cluster_testkit::{SimNode, Simulation};
 use outside_tools::sized;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use cluster_manager::{Channel, JoinError, KeyEvent, KeyWatch, request_fn};
-use cluster_testkit::net::PathFault;
-use cluster_testkit::{LinkModel, StackConfig, StackWorld};
+use cluster_manager::keys::KeyWatch;
+use cluster_manager::{Channel, JoinError, KeyEvent, request_fn};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::scenario::PathFault;
+use cluster_testkit::{StackConfig, StackWorld};
 use cluster_types::State;
 use futures_util::FutureExt as _;
 use outside_tools::first_of;
@@ -186,7 +188,7 @@ fn health_says_why_a_watch_of_the_survivor_of_a_pair_waits_and_what_ends_that() 
     assert!(problem(&mut world, 0, "keys_awaited").unwrap().contains("`cluster forget`"));
 
     let (survivor, lost) = (world.cluster(0).clone(), world.name(1).clone());
-    world.block_on(survivor.forget(&lost)).unwrap();
+    world.block_on(survivor.membership().forget(&lost)).unwrap();
     world.run_for(S);
     assert_eq!((drain(&mut watch), problem(&mut world, 0, "keys_awaited")), (vec!["caught up".into()], None));
 }

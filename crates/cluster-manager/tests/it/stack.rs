@@ -41,11 +41,11 @@ fn a_cluster_meets_loses_one_and_forgives_a_pause() {
 /// open.
 #[test]
 fn idle_data_connections_are_closed_after_a_minute_and_control_links_stay() {
-    use cluster_pool::LinkClass::{Control, Data};
+    use cluster_pool::transport::LinkClass::{Control, Data};
     let mut world = met(3, 4);
     world.transfer(0, 1, 10_000);
     world.run_for(secs(1));
-    let links = |world: &StackWorld, class| [0, 1, 2].map(|i| world.cluster(i).links(class).len());
+    let links = |world: &StackWorld, class| [0, 1, 2].map(|i| world.cluster(i).links().of_class(class).len());
     assert_eq!(links(&world, Data), [1, 1, 0]);
     world.run_for(secs(58));
     assert_eq!(links(&world, Data), [1, 1, 0], "59 s after its use");

@@ -1,6 +1,6 @@
 //! `Cluster::standing` on whole nodes, in virtual time.
 
-use cluster_manager::Standing;
+use cluster_manager::membership::Standing;
 use cluster_testkit::{StackConfig, StackWorld};
 
 #[test]

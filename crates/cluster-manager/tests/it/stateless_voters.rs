@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use cluster_manager::{Cluster, ClusterBuilder, ClusterConfig, Profile, Roster, StartError};
 use cluster_pool::Authority;
+use cluster_testkit::TestNet;
+use cluster_testkit::memory::MemoryNet;
 use cluster_testkit::mocks::MockResolver;
-use cluster_testkit::{MemoryNet, TestNet};
 use tokio::time::{sleep, timeout};
 
 use crate::mocked_manager::{authority, credentials, host};

@@ -23,7 +23,10 @@ async fn a_token_and_a_seed_are_enough() {
         }
     };
     tokio::time::timeout(Duration::from_secs(30), joined).await.expect("b joins by itself");
-    assert_eq!((b.cluster_name().as_str(), b.health().await.tokens), ("default", vec![token.fingerprint()]));
+    assert_eq!(
+        (b.this_node().cluster_name().as_str(), b.health().await.tokens),
+        ("default", vec![token.fingerprint()])
+    );
 }
 
 #[tokio::test]

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_gossip::keys::KEYS;
-use cluster_gossip::seal::PROOFS;
-use cluster_manager::engine::LEASES;
+use cluster_gossip::internal::keys::KEYS;
+use cluster_gossip::internal::seal::PROOFS;
+use cluster_manager::internal::engine::LEASES;
 use cluster_manager::keys::ANNOUNCEMENTS;
-use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig, later};
+use cluster_testkit::internal::{EngineWorldInternals, later};
+use cluster_testkit::{EngineWorld, StackConfig, StackWorld, WorldConfig};
 use cluster_types::{EventKind, Facts, Feature, Features, Instant, Metadata, State};
 
 const NODES: usize = 9;
@@ -122,7 +123,7 @@ fn nodes_of_three_versions_are_one_cluster() {
 fn accused_are(world: &EngineWorld, crashed: &[usize], ended: Instant, seed: u64) {
     for reported in world.trace() {
         if let EventKind::Suspected(member, _) | EventKind::Failed(member, _) = &reported.kind {
-            let wrong = !crashed.iter().any(|&i| cluster_testkit::world::name_of(i) == *member.node());
+            let wrong = !crashed.iter().any(|&i| cluster_testkit::internal::name_of(i) == *member.node());
             assert!(!wrong && reported.at >= ended, "{} suspects {}, seed {seed}", reported.by, member.node());
         }
     }
@@ -285,6 +286,6 @@ fn the_handle_says_which_features_are_on() {
     world.run_for(secs(3));
     assert_eq!(on(&world), [Features::NONE; 3]);
     let off = world.reports().into_iter().find(|r| r.kind.as_str() == "feature_off").expect("it was told");
-    assert_eq!(off.kind.node(), Some(&cluster_testkit::world::name_of(3)), "and why");
+    assert_eq!(off.kind.node(), Some(&cluster_testkit::internal::name_of(3)), "and why");
     assert_eq!(world.count("feature_off"), 3);
 }

@@ -4,11 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_gossip::SwimConfig;
-use cluster_gossip::views::ViewId;
+use cluster_gossip::{SwimConfig, ViewId};
+use cluster_testkit::internal::{EngineWorldInternals, name_of};
 use cluster_testkit::net::{Latency, LinkModel};
 use cluster_testkit::scenario::PathFault;
-use cluster_testkit::world::name_of;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{Claim, EventKind, Instant};
 use outside_tools::{first_of, sized};

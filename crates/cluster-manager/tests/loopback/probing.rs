@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 
 use cluster_manager::pool::identity::Validity;
 use cluster_manager::{
-    Authority, Cluster, Delivery, Event, EventKind, Evidence, Host, MemberTable, Profile, State, Subscription,
+    Authority, Cluster, Delivery, Event, EventKind, Host, MemberTable, Profile, State, Subscription,
 };
-use cluster_pool::{LinkClass, PoolError};
+use cluster_pool::pool::PoolError;
+use cluster_pool::transport::LinkClass;
 use cluster_testkit::Paths;
+use cluster_types::Evidence;
 use outside_tools::stage::{TIMEOUT, checked, until};
 use outside_tools::wait::{self, ensure};
 
@@ -34,7 +36,9 @@ impl Mesh {
         let mesh = Self { paths, nodes };
         let met = || {
             let all = |node: &Cluster| node.members().iter().filter(|m| m.state == State::Alive).count() == names.len();
-            mesh.nodes.iter().all(|node| all(node) && node.links(LinkClass::Control).len() == names.len() - 1)
+            mesh.nodes
+                .iter()
+                .all(|node| all(node) && node.links().of_class(LinkClass::Control).len() == names.len() - 1)
         };
         until("all are linked with all", met).await;
         mesh
@@ -138,7 +142,7 @@ async fn test_direct_ping_ack_over_network() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let a = &mesh.nodes[0];
     until("a has probed", || a.member("b").is_some_and(|member| member.rtt.is_some())).await;
-    let links = a.links(LinkClass::Control);
+    let links = a.links().of_class(LinkClass::Control);
     assert_eq!(links.len(), 1, "one control link carries it");
     assert_eq!((links[0].node().as_str(), links[0].remote_addr()), ("b", mesh.addr(1)));
     checked(2, "a ping and its acknowledgement over one control link");
@@ -229,7 +233,7 @@ async fn test_unreachable_target_handling() {
     let error = link.expect_err("nobody can reach it");
     assert!(matches!(error, PoolError::Dial { .. }), "{error:?}");
     assert!(error.to_string().contains('b'), "{error}");
-    assert_eq!(a.open_links(LinkClass::Data), 0, "who was not reached is not in the pool");
+    assert_eq!(a.links().open(LinkClass::Data), 0, "who was not reached is not in the pool");
     event(&mut events, "verdict on b", |kind| failed(kind, "b")).await;
     assert!(matches!(a.link(&b).await, Err(PoolError::NotAMember { .. })));
     checked(3, "a dial times out and names whom; suspected, declared; nothing of it in the pool");

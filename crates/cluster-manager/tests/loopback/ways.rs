@@ -5,10 +5,12 @@ mod seeds;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::{Duration, Instant};
 
+use cluster_manager::membership::SeedOutcome;
 use cluster_manager::types::{JoinFailure, State};
-use cluster_manager::{Channel, Cluster, ClusterBuilder, JoinError, JoinSeed, NodeId, SeedOutcome, TypedRequest};
-use cluster_pool::{Authority, Router, Way};
-use cluster_testkit::Relay;
+use cluster_manager::{Channel, Cluster, ClusterBuilder, JoinError, JoinSeed, NodeId, TypedRequest};
+use cluster_pool::transport::Way;
+use cluster_pool::{Authority, Router};
+use cluster_testkit::internal::Relay;
 use futures_util::future::join_all;
 use outside_tools::stage::{TIMEOUT, checked, until};
 use outside_tools::wait::{self, ensure};
@@ -216,7 +218,7 @@ async fn an_address_that_cannot_be_dialled_is_reported_on_both_sides() {
     let authority = authority();
     let nowhere = free_port();
     let (a, b) = (start("a", &authority, None).await, start("b", &authority, Some(nowhere)).await);
-    b.join([JoinSeed::Addr(a.advertised_addr())]).await.expect("let in");
+    b.join([JoinSeed::Addr(a.this_node().advertised_addr())]).await.expect("let in");
     let both_report = async || {
         let (at_a, at_b) = (a.health().await, b.health().await);
         let is_reported = !at_a.not_reached.is_empty() && !at_b.unreached_by.is_empty();
@@ -236,7 +238,7 @@ async fn an_advertised_address_at_which_another_node_answers_is_reported() {
     let authority = authority();
     let (a, other) = (start("a", &authority, None).await, start("other", &authority, None).await);
     let b = start("b", &authority, Some(other.local_addr())).await;
-    b.join([JoinSeed::Addr(a.advertised_addr())]).await.expect("let in");
+    b.join([JoinSeed::Addr(a.this_node().advertised_addr())]).await.expect("let in");
     let expected = [(b.node().clone(), other.local_addr())];
     let is_reported = async || {
         let health = a.health().await;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use cluster_manager::pool::LinkClass;
+use cluster_manager::pool::transport::LinkClass;
 use cluster_manager::{Authority, Cluster, OrderKey, Request};
 use outside_tools::stage::{TIMEOUT, checked, until};
 use tokio::runtime::{Builder, Handle};
@@ -51,7 +51,7 @@ impl Fleet {
         for resident in &self.residents {
             until("it has left", || resident.member(visitor.node().as_str()).is_none_or(|it| !it.state.is_live()))
                 .await;
-            let _unless_it_has_followed_the_other = resident.forget(visitor.node()).await;
+            let _unless_it_has_followed_the_other = resident.membership().forget(visitor.node()).await;
         }
     }
 
@@ -84,7 +84,7 @@ impl Fleet {
         let mut last = [0; 2];
         let mut unchanged = 0;
         until("the nodes are at rest", || {
-            if a.open_links(LinkClass::Data) > 0 {
+            if a.links().open(LinkClass::Data) > 0 {
                 a.peer(b.node()).unwrap().reconnect();
             }
             let now =

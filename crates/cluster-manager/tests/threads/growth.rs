@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::keys::KeyEvent;
+use cluster_manager::keys::KeyBatch;
 use cluster_manager::{
-    Channel, Cluster, KeyBatch, Message, OrderKey, Outcome, Roster, message_fn, request_fn, stream_fn,
+    Channel, Cluster, KeyEvent, Message, OrderKey, Outcome, Roster, message_fn, request_fn, stream_fn,
 };
 use cluster_testkit::TestNet;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::error::CallError;
+use crate::client::connection::late_outcome::late_outcome;
 use crate::client::{Attempts, CallOutcome, ConnectionManager, LateOutcome, ManagedConnection, Retry, RetryError};
 use crate::link::LinkStream;
 use crate::message::{Channel, StreamOptions};
@@ -33,7 +34,7 @@ impl Host {
         let departs = attempts.until_host_departs(&connection);
         let departure = Box::pin(async move { anywhere(pin!(departs)).await });
         let tracked = connection.track();
-        let outcome = client.late_outcome(&tracked);
+        let outcome = late_outcome(client, &tracked);
         tracked.finish(CallOutcome::Inconclusive);
         let (channel, began) = (*channel, Instant::now());
         Self { connection, outcome, channel, began, has_replied: false, departure, _client: client.clone() }

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use cluster_transport::transport::{CloseCode, stream_code};
-use cluster_types::envelope::HEADER_LEN;
-use cluster_types::sync::Mutex;
+use cluster_transport::{CloseCode, stream_code};
+use cluster_types::internal::envelope::HEADER_LEN;
+use cluster_types::internal::sync::Mutex;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -54,7 +54,7 @@ impl fmt::Debug for UntypedCall {
 }
 
 impl UntypedCall {
-    pub(super) fn new(LinkStream { send, recv }: LinkStream, deadline: Option<Instant>) -> Self {
+    pub(crate) fn new(LinkStream { send, recv }: LinkStream, deadline: Option<Instant>) -> Self {
         Self(Box::new(State {
             name: "",
             writer: Writer::new(send),
@@ -308,7 +308,7 @@ impl State {
                 let error = error.repeated();
                 self.fail(error);
             }
-            Err(last) => self.fail(CallError::CutShort(cluster_identity::display_chain(&last))),
+            Err(last) => self.fail(CallError::CutShort(cluster_identity::internal::display_chain(&last))),
         }
         Poll::Ready(())
     }

@@ -7,8 +7,8 @@
 
 use std::io;
 
-use cluster_identity::display_chain;
-use cluster_transport::transport::{CloseCode, stream_code};
+use cluster_identity::internal::display_chain;
+use cluster_transport::{CloseCode, stream_code};
 use cluster_types::{Blame, Blamed};
 
 use super::ITEM_LEN_MAX;

@@ -8,7 +8,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use cluster_transport::transport::{CloseCode, RecvHalf, SendHalf};
+use cluster_transport::{CloseCode, RecvHalf, SendHalf};
 use tokio::io::ReadBuf;
 
 use super::ITEM_LEN_MAX;

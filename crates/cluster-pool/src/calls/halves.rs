@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use cluster_types::envelope::{self, HEADER_LEN};
+use cluster_types::internal::envelope::{self, HEADER_LEN};
 use futures_util::stream::Stream;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -13,6 +13,7 @@ use super::{CallHalves, StreamingCall};
 use crate::client::{ConnectionManager, ManagedConnection, Retry, RetryError};
 use crate::handler::context::inherit_optional_deadline;
 use crate::link::LinkStream;
+use crate::message::stream_options::StreamOptionsInternals;
 use crate::message::{Channel, StreamOptions};
 use crate::peer::Peer;
 use crate::peer::to_self::Own;
@@ -42,7 +43,7 @@ impl Peer {
         Ok(self.open_untyped(C::CHANNEL, options).await?.typed::<C>())
     }
 
-    pub(super) async fn open_untyped(
+    pub(crate) async fn open_untyped(
         &self,
         channel: Channel,
         options: StreamOptions,
@@ -69,7 +70,7 @@ impl Own {
         Ok(self.open_untyped(C::CHANNEL, options).await?.typed::<C>())
     }
 
-    pub(super) async fn open_untyped(
+    pub(crate) async fn open_untyped(
         &self,
         channel: Channel,
         options: StreamOptions,
@@ -125,7 +126,7 @@ impl ConnectionManager {
         Ok(self.open_untyped(C::CHANNEL, retry, options).await?.typed::<C>())
     }
 
-    pub(super) async fn open_untyped(
+    pub(crate) async fn open_untyped(
         &self,
         channel: Channel,
         retry: Retry,

@@ -12,9 +12,10 @@ use std::sync::Arc;
 use std::task::{self, Poll, ready};
 use std::time::Duration;
 
-use cluster_transport::transport::{CloseCode, pipe};
+use cluster_transport::CloseCode;
+use cluster_transport::internal::pipe;
 use cluster_types::NodeId;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::time::Instant;
 
 use super::StreamingCall;

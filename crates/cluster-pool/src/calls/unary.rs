@@ -11,6 +11,8 @@ use std::time::Duration;
 use super::CallError;
 use crate::client::{ConnectionManager, ManagedConnection, Need, Retry, RetryError};
 use crate::message::{Message, Priority, Request, Ticket};
+use crate::peer::requests::request_lazily;
+use crate::peer::send::send_lazily;
 use crate::peer::{Fate, Peer};
 use crate::typed::{TypedMessage, TypedRequest};
 
@@ -27,7 +29,7 @@ impl Peer {
     pub async fn ask<R: TypedRequest + Sync>(&self, request: &R, timeout: Duration) -> Result<R::Reply, CallError> {
         let encode = || Request::of(request, timeout).map_err(CallError::from);
         let reply = match request.order_key() {
-            None => self.request_lazily(R::CHANNEL, encode, timeout).await?,
+            None => request_lazily(self, R::CHANNEL, encode, timeout).await?,
             Some(_) => self.call(encode()?).await?,
         };
         Ok(reply.read::<R>()?)
@@ -35,7 +37,7 @@ impl Peer {
 
     /// Queues a typed message, which [`Router::on`](crate::Router::on) serves; see [`send`](Self::send).
     ///
-    /// A later request can overtake it, unless you await the ticket or both have the same [key](crate::OrderKey).
+    /// A later request can overtake it, unless you await the ticket or both have the same [key](crate::peer::OrderKey).
     ///
     /// # Errors
     /// [`CallError::NotQueued`] where `send` fails, and [`CallError::Typed`] if the message cannot be encoded.
@@ -46,7 +48,7 @@ impl Peer {
         let queued = match message.order_key() {
             // The caller waits behind the earlier senders of this priority, so it must be the one that `Message::of`
             // gives every message. The `?` passes on a failure to encode, and `queued` has the queue's answer.
-            None => self.send_lazily(Priority::Normal, || Message::of(message)).await?,
+            None => send_lazily(self, Priority::Normal, || Message::of(message)).await?,
             Some(_) => self.send(Message::of(message)?).await,
         };
         queued.map_err(|rejected| CallError::NotQueued(Box::new(rejected)))
@@ -73,7 +75,8 @@ impl ConnectionManager {
     /// The [deadline](crate::ConnectionConfig::deadline) limits the whole call.
     ///
     /// ```
-    /// use cluster_pool::{CallError, Channel, ConnectionManager, Retry, TypedRequest};
+    /// use cluster_pool::client::Retry;
+    /// use cluster_pool::{CallError, Channel, ConnectionManager, TypedRequest};
     /// use serde::{Deserialize, Serialize};
     /// use std::time::Duration;
     ///

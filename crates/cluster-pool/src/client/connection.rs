@@ -7,7 +7,7 @@
 //! Both reports are made in `Drop`, so a cancelled future cannot leave a count too high: a connection returns its host
 //! to the table, and a tracked call reports its outcome.
 
-pub(super) mod late_outcome;
+pub(crate) mod late_outcome;
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
 use cluster_types::NodeId;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::time::Instant;
 
 use super::driver::Driver;
@@ -115,8 +115,8 @@ impl ManagedConnection {
     /// retries it as `ask` does:
     ///
     /// ```
-    /// use cluster_pool::client::RetryError;
-    /// use cluster_pool::{CallError, ConnectionManager, Headers, Request, Retry, TypedRequest};
+    /// use cluster_pool::client::{Retry, RetryError};
+    /// use cluster_pool::{CallError, ConnectionManager, Headers, Request, TypedRequest};
     /// use std::time::Duration;
     ///
     /// async fn ask_with<R: TypedRequest>(
@@ -184,14 +184,6 @@ impl ManagedConnection {
         let mut tracked = TrackedCall::begin(Arc::clone(&self.driver), self.host, self.aim);
         tracked.waits_for_stream = Some(Arc::clone(&self.waits_for_stream));
         tracked
-    }
-
-    /// Like [`track`](Self::track), but inside an operation it takes over that operation's call. The operation's result
-    /// then says nothing about the host.
-    #[doc(hidden)]
-    pub fn take_tracked_call(&self) -> TrackedCall {
-        let taken = self.operation.lock().as_mut().and_then(|operation| operation.tracked.take());
-        taken.unwrap_or_else(|| self.track())
     }
 
     /// Until the result is dropped, all that happens on this connection counts as one call. Operations do not nest:
@@ -264,6 +256,13 @@ impl ManagedConnection {
         };
         request.open_with(&link, Some(permit)).await
     }
+}
+
+/// Like `track`, but inside an operation it takes over that operation's call. The operation's result
+/// then says nothing about the host.
+pub fn take_tracked_call(connection: &ManagedConnection) -> TrackedCall {
+    let taken = connection.operation.lock().as_mut().and_then(|operation| operation.tracked.take());
+    taken.unwrap_or_else(|| connection.track())
 }
 
 impl Deref for ManagedConnection {

@@ -15,9 +15,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_transport::spawn::Spawner;
-use cluster_transport::transport::LinkClass;
-use cluster_types::sync::Mutex;
+use cluster_transport::{LinkClass, Spawner};
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Instant, NodeId, Seed};
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;

@@ -7,8 +7,8 @@
 use std::net::SocketAddr;
 
 use cluster_identity::PkiError;
-use cluster_identity::words::counted;
-use cluster_transport::quic::BindError;
+use cluster_identity::internal::words::counted;
+use cluster_transport::BindError;
 use cluster_types::{Blame, Blamed, NodeId};
 
 use super::retry::MaybeUnsent;
@@ -55,8 +55,9 @@ impl HostFailure {
 /// Why there is no connection.
 ///
 /// ```
-/// use cluster_pool::identity::Validity;
-/// use cluster_pool::{Authority, ClientError, ConnectionConfig, ConnectionManager, Identity, Role};
+/// use cluster_pool::client::ClientError;
+/// use cluster_pool::identity::{Identity, Validity};
+/// use cluster_pool::{Authority, ConnectionConfig, ConnectionManager, Role};
 /// use std::time::Duration;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
@@ -215,7 +216,7 @@ impl<E: MaybeUnsent> RetryError<E> {
     }
 
     /// Whether the host of the last attempt has no handler for the call: see
-    /// [`PeerError::is_unsupported`](crate::PeerError::is_unsupported).
+    /// [`PeerError::is_unsupported`](crate::peer::PeerError::is_unsupported).
     pub fn is_unsupported(&self) -> bool {
         matches!(self, Self::Operation { source, .. } if source.has_no_handler())
     }

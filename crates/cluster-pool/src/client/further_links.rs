@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Life, NodeId};
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
@@ -231,7 +231,7 @@ async fn dial_and_keep(further: Arc<FurtherLinks>, process: Process, addr: Socke
         None => Err(PoolError::Closing),
     };
     if let Err(error) = &dialled {
-        let error = cluster_identity::display_chain(error);
+        let error = cluster_identity::internal::display_chain(error);
         tracing::warn!(target: "cluster_pool::client", peer = %node, %error, "a further connection cannot be opened, so new streams and gRPC calls wait for those that are open");
     }
     let lease = dialled.ok().filter(|lease| lease.life() == *life);

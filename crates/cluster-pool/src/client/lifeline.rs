@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_identity::display_chain;
+use cluster_identity::internal::display_chain;
 use cluster_lifeline::{Keys, Lifeline};
 
 use crate::link::Link;

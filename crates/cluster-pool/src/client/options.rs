@@ -35,8 +35,9 @@ impl ConnectionManager {
     /// the client open until it is dropped, and [`close`](Self::close) closes the client for all.
     ///
     /// ```
+    /// use cluster_pool::client::Retry;
     /// use cluster_pool::types::NodeId;
-    /// use cluster_pool::{ConnectionManager, Retry, TypedRequest};
+    /// use cluster_pool::{ConnectionManager, TypedRequest};
     /// use std::time::Duration;
     ///
     /// async fn write<R: TypedRequest + Sync>(client: &ConnectionManager, leader: &NodeId, write: &R) -> bool {

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use bytes::{Bytes, BytesMut};
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 /// The most that the free buffers of one pool may hold. They count against no other limit. It equals the default of
 /// `ReadLimits::sender_bytes_max`, but does not follow that setting.

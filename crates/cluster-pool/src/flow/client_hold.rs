@@ -7,7 +7,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Whether clients' calls wait. They wait for [`WAIT_MAX`](Self::WAIT_MAX) in all, from the first of them on.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct ClientHold {
     is_on: AtomicBool,

@@ -19,7 +19,7 @@
 
 use std::sync::{Arc, Weak};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::message::LANES;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 /// The bytes of one key that may be without an outcome at their sender. `peer/queue/flows.rs` and `peer/to_self.rs`
 /// enforce this, not this file. `UNREPORTED_MAX` in `router/keyed_lane.rs` must follow a change: it is twice the items

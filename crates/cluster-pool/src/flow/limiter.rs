@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -67,6 +67,7 @@ pub enum Denied {
 }
 
 impl Limiter {
+    /// A limiter with this many permits, at least one.
     pub fn new(capacity: usize) -> Arc<Self> {
         let capacity = capacity.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         Arc::new(Self {
@@ -96,6 +97,7 @@ impl Limiter {
         self.standstills.load(Ordering::Relaxed)
     }
 
+    /// Whether anyone waits for a permit.
     pub fn has_queue(&self) -> bool {
         self.queued.get() > 0
     }

@@ -59,8 +59,10 @@ const UNIT: usize = 1024;
 /// large request also takes more memory than its size, so send large data as a stream.
 ///
 /// ```
-/// use cluster_pool::{Channel, MESSAGE_LEN_MAX, Own, PeerError, ReadLimits, Request, Router};
+/// use cluster_pool::peer::PeerError;
+/// use cluster_pool::router::{MESSAGE_LEN_MAX, ReadLimits};
 /// use cluster_pool::types::Life;
+/// use cluster_pool::{Channel, Own, Request, Router};
 /// use std::time::Duration;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
@@ -94,7 +96,7 @@ pub struct ReadLimits {
     /// 256 MiB. One link may take half of what the others leave; further ones are refused as overloaded.
     pub short_bytes_max: usize,
     /// Bytes of replies that wait to be sent. Default 1 GiB. Handlers wait long before, so only many that have already
-    /// begun can exceed it. Their callers get [`ReplyTooLong`](crate::PeerError::ReplyTooLong).
+    /// begun can exceed it. Their callers get [`ReplyTooLong`](crate::peer::PeerError::ReplyTooLong).
     pub reply_bytes_max: usize,
     /// Tells a limit that was set to 32 MiB from the default, which is higher for requests.
     is_sender_limit_set: bool,

@@ -1,7 +1,4 @@
 //! What a handler knows besides the message itself: the sender, the deadline and the headers.
-//!
-//! Calls that the handler makes pick the context up by themselves. They belong to the same trace, and have no later
-//! deadline than the handler itself, which for a request is 30 s after its caller's.
 
 // The router makes a context for each message, request or stream, whether from a link or from its own node. It calls
 // `Context::begin`, and runs the handler with the context as a task-local. Code that sends reads it through the
@@ -16,9 +13,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
 use cluster_types::NodeId;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -36,6 +33,9 @@ tokio::task_local! {
 pub(crate) type Owner = Option<Arc<dyn Any + Send + Sync>>;
 
 /// What a handler knows about the message, request or stream it was given. Cheap to clone; clones share everything.
+///
+/// Calls that the handler makes pick the context up by themselves. They belong to the same trace, and have no later
+/// deadline than the handler itself, which for a request is 30 s after its caller's.
 #[derive(Clone)]
 pub struct Context(Arc<Inner>);
 
@@ -272,12 +272,6 @@ impl Context {
         CURRENT.scope(self, future).await
     }
 
-    /// Stops passing the deadline on to the handler's own calls, for a handler that outlives its caller.
-    #[doc(hidden)]
-    pub fn detach_deadline(&self) {
-        self.0.is_detached.store(true, Ordering::Relaxed);
-    }
-
     fn inherited_deadline(&self) -> Option<Instant> {
         let deadline = self.0.deadline.filter(|_| !self.0.is_detached.load(Ordering::Relaxed))?;
         Some(if self.outlives_caller() { deadline + OVERTIME_MAX } else { deadline })
@@ -340,14 +334,6 @@ impl Context {
     pub(crate) fn with_request_checksum(self, checksum: Option<Checksum>) -> Self {
         self.0.request_checksum.store(checksum.map_or(0, Checksum::raw), Ordering::Relaxed);
         self
-    }
-
-    /// The checksum that its request came with.
-    #[doc(hidden)]
-    #[inline]
-    #[must_use]
-    pub fn request_checksum(&self) -> Option<Checksum> {
-        Checksum::from_raw(self.0.request_checksum.load(Ordering::Relaxed))
     }
 
     /// Records the checksum of the reply that the handler is about to return.
@@ -414,7 +400,6 @@ pub(crate) fn inherit_deadline(deadline: Instant) -> Instant {
 }
 
 /// The deadline that a request gets if it is made here and now.
-#[doc(hidden)]
 #[must_use]
 pub fn deadline_after(now: Instant, timeout: Duration) -> Instant {
     inherit_deadline(crate::sync::deadline::after(now, timeout))
@@ -444,5 +429,26 @@ pub(crate) fn inherit_trace(headers: &mut Headers) {
     if headers.append(TRACE[0], parent.to_string()).is_ok() && !state.is_empty() {
         // The W3C recommendation allows `tracestate` to be dropped if there is no room for it.
         let _ = headers.append(TRACE[1], state);
+    }
+}
+
+/// What sibling crates need of [`Context`].
+pub trait ContextInternals {
+    /// Stops passing the deadline on to the handler's own calls, for a handler that outlives its caller.
+    fn detach_deadline(&self);
+
+    /// The checksum that its request came with.
+    #[must_use]
+    fn request_checksum(&self) -> Option<Checksum>;
+}
+
+impl ContextInternals for Context {
+    fn detach_deadline(&self) {
+        self.0.is_detached.store(true, Ordering::Relaxed);
+    }
+
+    #[inline]
+    fn request_checksum(&self) -> Option<Checksum> {
+        Checksum::from_raw(self.0.request_checksum.load(Ordering::Relaxed))
     }
 }

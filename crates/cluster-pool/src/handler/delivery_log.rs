@@ -36,8 +36,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
-use cluster_transport::transport::CloseCode;
-use cluster_types::sync::Mutex;
+use cluster_transport::CloseCode;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::message::{Checksum, Detail};

@@ -11,8 +11,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_transport::transport::CloseCode;
-use cluster_types::sync::Mutex;
+use cluster_transport::CloseCode;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

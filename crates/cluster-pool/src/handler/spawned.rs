@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_transport::spawn::Spawner;
+use cluster_transport::Spawner;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 

@@ -9,8 +9,8 @@ use std::future::Future;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_identity::display_chain;
-use cluster_transport::transport::CloseCode;
+use cluster_identity::internal::display_chain;
+use cluster_transport::CloseCode;
 
 use super::context::Context;
 use crate::link::LinkStream;
@@ -98,8 +98,9 @@ pub type Handled = Result<Bytes, HandlerError>;
 /// Implement it with the `async-trait` crate, or use [`message_fn`].
 ///
 /// ```
-/// use cluster_pool::{Channel, Context, HandlerError, Message, MessageHandler, Outcome, Own, Received, Router};
+/// use cluster_pool::router::MessageHandler;
 /// use cluster_pool::types::Life;
+/// use cluster_pool::{Channel, Context, HandlerError, Message, Outcome, Own, Received, Router};
 /// use std::sync::{Arc, Mutex};
 ///
 /// const LINES: Channel = Channel(1);
@@ -144,10 +145,9 @@ pub trait MessageHandler: Send + Sync + fmt::Debug {
 /// Implement it with the `async-trait` crate, or use [`request_fn`].
 ///
 /// ```
-/// use cluster_pool::Bytes;
-/// use cluster_pool::router::Handled;
-/// use cluster_pool::{Channel, Context, Fate, HandlerError, Own, Request, RequestHandler, Router};
+/// use cluster_pool::router::{Handled, RequestHandler};
 /// use cluster_pool::types::Life;
+/// use cluster_pool::{Bytes, Channel, Context, Fate, HandlerError, Own, Request, Router};
 /// use std::{sync::Arc, time::Duration};
 ///
 /// /// Divides 100 by the number that it is given.
@@ -188,8 +188,10 @@ pub trait RequestHandler: Send + Sync + fmt::Debug {
 ///
 /// ```
 /// use cluster_pool::link::LinkStream;
-/// use cluster_pool::{Channel, Context, Headers, Own, Router, StreamHandler, StreamPriority};
+/// use cluster_pool::router::StreamHandler;
+/// use cluster_pool::transport::StreamPriority;
 /// use cluster_pool::types::Life;
+/// use cluster_pool::{Channel, Context, Headers, Own, Router};
 /// use std::{sync::Arc, time::Duration};
 /// use tokio::io::{AsyncReadExt, AsyncWriteExt};
 ///

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

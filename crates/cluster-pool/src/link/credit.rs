@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cluster_transport::transport::LinkClass;
+use cluster_transport::LinkClass;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::Link;
@@ -33,7 +33,7 @@ use crate::flow::buffer_pool::{BufferPool, WeakBufferPool};
 use crate::flow::reply_backlog::ReplyBacklog;
 use crate::flow::start_limit::StartLimit;
 use crate::sync::gauge::{Gauge, GaugeGuard};
-pub(crate) use cluster_transport::quic::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
+pub(crate) use cluster_transport::internal::streams::{STREAMS_AT_FIRST, STREAMS_RESERVED};
 
 /// How many requests may be opening a stream of their own at once. The peer then grants a further stream for each.
 ///
@@ -262,21 +262,6 @@ impl Link {
         credit.streams.available_permits() == 0 || credit.client_streams.as_ref().is_some_and(ClientStreams::is_full)
     }
 
-    /// Names the limit for which a further stream to a handler would wait on this side, for an error message.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stream_limit_reached(&self) -> Option<String> {
-        self.is_at_stream_limit().then(|| match self.credit().client_streams.as_ref() {
-            Some(streams) if streams.is_full() => format!(
-                "{CLIENT_STREAMS_MAX} streams are open to it, the limit for one connection of a client: end some, \
-                 add servers, or raise `ConnectionConfig::connections_per_host`"
-            ),
-            _ => {
-                format!("{} streams are open to it, the limit of `[pool] open_streams_max`", self.credit().streams_max)
-            }
-        })
-    }
-
     pub(crate) fn buffers(&self) -> Arc<BufferPool> {
         self.credit().buffers.get()
     }
@@ -382,5 +367,34 @@ impl Link {
                 _ => return,
             }
         }
+    }
+}
+
+/// What sibling crates need of [`Link`].
+pub trait LinkInternals {
+    /// Names the limit for which a further stream to a handler would wait on this side, for an error message.
+    #[must_use]
+    fn stream_limit_reached(&self) -> Option<String>;
+
+    /// How long ago the link came up. It is public for the diagnostics of `cluster-admin`.
+    #[must_use]
+    fn age(&self) -> Duration;
+}
+
+impl LinkInternals for Link {
+    fn stream_limit_reached(&self) -> Option<String> {
+        self.is_at_stream_limit().then(|| match self.credit().client_streams.as_ref() {
+            Some(streams) if streams.is_full() => format!(
+                "{CLIENT_STREAMS_MAX} streams are open to it, the limit for one connection of a client: end some, \
+                 add servers, or raise `ConnectionConfig::connections_per_host`"
+            ),
+            _ => {
+                format!("{} streams are open to it, the limit of `[pool] open_streams_max`", self.credit().streams_max)
+            }
+        })
+    }
+
+    fn age(&self) -> Duration {
+        self.0.since.elapsed()
     }
 }

@@ -15,8 +15,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
-use cluster_types::sync::Mutex;
+use cluster_transport::{CloseCode, ConnectionError, LinkClass};
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::Link;
@@ -128,13 +128,6 @@ impl Drain {
 }
 
 impl Link {
-    /// How long ago the link came up. It is public for the diagnostics of `cluster-admin`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn age(&self) -> std::time::Duration {
-        self.0.since.elapsed()
-    }
-
     /// Accepts nothing new from now on. A link that carries user data is closed with this code once nothing is in
     /// flight on it in either direction.
     pub(crate) fn wind_down(&self, code: CloseCode) {

@@ -15,8 +15,8 @@ use std::sync::{Arc, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use cluster_transport::transport::{CloseCode, SendHalf, StreamEnded, StreamPriority};
-use cluster_types::sync::Mutex;
+use cluster_transport::{CloseCode, SendHalf, StreamEnded, StreamPriority};
+use cluster_types::internal::sync::Mutex;
 use slab::Slab;
 use tokio::io::AsyncWrite;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cluster_transport::transport::ConnectionError;
+use cluster_transport::ConnectionError;
 use cluster_types::{Blame, Blamed};
 
 use crate::wire::frame::FrameError;
@@ -11,7 +11,7 @@ use crate::wire::frame::FrameError;
 /// Why a request got no answer. The peer may have acted on it, unless it was never sent.
 ///
 /// ```no_run
-/// use cluster_pool::{Link, RequestError};
+/// use cluster_pool::link::{Link, RequestError};
 /// use std::time::Duration;
 ///
 /// const VERSION: u16 = 100;

@@ -2,7 +2,7 @@
 //! holds it.
 
 use cluster_lifeline::Keys;
-use cluster_transport::transport::{CloseCode, Connection};
+use cluster_transport::{CloseCode, Connection};
 
 use super::Link;
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
+use cluster_transport::{CloseCode, ConnectionError, LinkClass};
 use tokio::io::AsyncWriteExt;
 
 use super::drain::PendingOpen;

@@ -32,8 +32,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
-use cluster_transport::transport::{CloseCode, LinkClass};
-use cluster_types::sync::Mutex;
+use cluster_transport::{CloseCode, LinkClass};
+use cluster_types::internal::sync::Mutex;
 use slab::Slab;
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -14,9 +14,8 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use cluster_sites::planted;
-use cluster_transport::transport::{
-    Acknowledgement, BiStream, CloseCode, RecvHalf, SendHalf, StreamPriority, stream_code,
-};
+use cluster_transport::internal::Acknowledgement;
+use cluster_transport::{BiStream, CloseCode, RecvHalf, SendHalf, StreamPriority, stream_code};
 use futures_util::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
@@ -253,7 +252,7 @@ fn note_if_dead<T>(link: &Link, outcome: Poll<io::Result<T>>) -> Poll<io::Result
         && stream_code(error).is_none()
     {
         link.end();
-        return Poll::Ready(Err(link.error_of_end(&cluster_identity::display_chain(error))));
+        return Poll::Ready(Err(link.error_of_end(&cluster_identity::internal::display_chain(error))));
     }
     outcome
 }

@@ -14,8 +14,8 @@
 //!
 //! The link abandons the transfer when it ends, and when a drain shows that the peer has opened too few streams.
 
-use cluster_transport::transport::CloseCode;
-use cluster_types::sync::Mutex;
+use cluster_transport::CloseCode;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::LinkStream;

@@ -13,13 +13,14 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use cluster_transport::transport::{Acknowledgement, CloseCode, RecvHalf, SendHalf, StreamPriority};
+use cluster_transport::internal::Acknowledgement;
+use cluster_transport::{CloseCode, RecvHalf, SendHalf, StreamPriority};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::LinkStream;
 
 /// Streams of one transfer.
-pub(crate) const STRIPES: usize = cluster_transport::quic::streams::STRIPES as usize;
+pub(crate) const STRIPES: usize = cluster_transport::internal::streams::STRIPES as usize;
 
 /// The bytes that go to one stream before the next is used. Both sides must agree on this and on [`STRIPES`].
 const CHUNK_LEN: usize = 64 * 1024;

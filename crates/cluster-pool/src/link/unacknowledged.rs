@@ -13,8 +13,9 @@ use std::task::{Context, Poll, Waker};
 use std::{fmt, io};
 
 use bytes::Bytes;
-use cluster_transport::transport::{Acknowledgement, CloseCode, SendHalf, StreamPriority};
-use cluster_types::sync::Mutex;
+use cluster_transport::internal::Acknowledgement;
+use cluster_transport::{CloseCode, SendHalf, StreamPriority};
+use cluster_types::internal::sync::Mutex;
 use tokio::io::AsyncWrite;
 
 use super::Link;

@@ -28,8 +28,8 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use cluster_transport::transport::{CloseCode, RecvHalf};
-use cluster_types::sync::Mutex;
+use cluster_transport::{CloseCode, RecvHalf};
+use cluster_types::internal::sync::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Notify;
 use tokio::task::yield_now;

@@ -14,7 +14,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 /// sent uncompressed.
 ///
 /// ```
-/// use cluster_pool::{Channel, Compression, Message};
+/// use cluster_pool::peer::Compression;
+/// use cluster_pool::{Channel, Message};
 ///
 /// let rows = "eu-1;ready;0;0;0\n".repeat(1_000);
 /// let message = Message::new(Channel(7), rows).with_compression(Compression::Lz4);

@@ -20,7 +20,6 @@ use postcard::{DecodeError, DeserializerError, SerializerError};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny};
 
-#[doc(hidden)]
 pub use checksum::Checksum;
 use checksum::{Sum, reading, writing};
 use guard::{Guard, Guarded, Nil};
@@ -158,35 +157,37 @@ impl Encoding {
 }
 
 /// Why postcard has failed. `cluster-raft` uses it with the functions below.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum PostcardError {
     /// It needs more than so many bytes of stack.
     #[error("{}", stack::too_deep(*.0))]
     TooDeep(usize),
+    /// A map or a sequence does not know its length in advance.
     #[error(
         "postcard must know the length of each map and sequence in advance, which `#[serde(flatten)]` prevents: use \
          `Encoding::MessagePack`"
     )]
     LengthUnknown,
+    /// The type needs a self-describing encoding.
     #[error("the type needs field names or kinds of values, which postcard does not write")]
     NotSelfDescribing,
+    /// The type's own code has refused the value.
     #[error("the type does not accept the value: {0}")]
     Refused(String),
+    /// The bytes end within the value.
     #[error("the data ends too early")]
     Truncated,
+    /// The bytes are no value of the type.
     #[error("a field has an invalid value")]
     Invalid,
 }
 
 /// Appends a value in postcard, with at most `budget` bytes of stack.
-#[doc(hidden)]
 pub fn write_postcard(value: &impl Serialize, bytes: Vec<u8>, budget: usize) -> Result<Vec<u8>, PostcardError> {
     write_wrapped(&Guarded(value, Guard { floor: Floor::NONE, nil: Nil::Anywhere }), bytes, budget)
 }
 
 /// Like [`write_postcard`], but refuses what MessagePack would change.
-#[doc(hidden)]
 pub fn write_postcard_strictly(
     value: &impl Serialize,
     bytes: Vec<u8>,
@@ -196,7 +197,6 @@ pub fn write_postcard_strictly(
 }
 
 /// Like [`write_postcard`], and also returns the value's checksum.
-#[doc(hidden)]
 pub fn write_checked_postcard(
     value: &impl Serialize,
     bytes: Vec<u8>,
@@ -219,13 +219,11 @@ fn write_wrapped(value: &impl Serialize, bytes: Vec<u8>, budget: usize) -> Resul
 }
 
 /// Takes a value in postcard from the front, with at most `budget` bytes of stack.
-#[doc(hidden)]
 pub fn take_postcard<T: DeserializeOwned>(bytes: &mut &[u8], budget: usize) -> Result<T, PostcardError> {
     take_seeded(PhantomData, bytes, budget)
 }
 
 /// Like [`take_postcard`], and also returns the checksum of what the type has read, for [`Checksum::verify`].
-#[doc(hidden)]
 pub fn take_checked_postcard<T: DeserializeOwned>(
     bytes: &mut &[u8],
     budget: usize,
@@ -262,14 +260,12 @@ fn unread(error: DeserializerError<Stop, Infallible>, allowance: usize) -> Postc
 }
 
 /// Appends a value in MessagePack. `cluster-raft` and `cluster-durable` store data with this.
-#[doc(hidden)]
 pub fn write_message_pack(value: &impl Serialize, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
     // Raft must replicate whatever its log has, and durable state must store whatever it has read.
     write_guarded_message_pack(value, bytes, Nil::Anywhere)
 }
 
 /// Like [`write_message_pack`], but refuses what would be read as another value.
-#[doc(hidden)]
 pub fn write_message_pack_strictly(value: &impl Serialize, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
     write_guarded_message_pack(value, bytes, Nil::Unambiguous)
 }
@@ -288,7 +284,6 @@ fn write_guarded_message_pack(value: &impl Serialize, mut bytes: Vec<u8>, nil: N
 
 /// Takes a value in MessagePack from the front, unless it nests too deeply. `cluster-raft` and `cluster-durable` read
 /// stored data with this.
-#[doc(hidden)]
 pub fn take_message_pack<T: DeserializeOwned>(bytes: &mut &[u8], depth_max: usize) -> Result<T, String> {
     read_message_pack(bytes, depth_max).map_err(|error| match error {
         Undecodable::TooDeep(reason) | Undecodable::Bytes(reason) => reason,

@@ -18,7 +18,6 @@ use cluster_types::{Blame, Blamed};
 use super::trace_context::{TraceParent, TraceParentError};
 
 /// The most bytes that all headers of one message may have together, including names and lengths.
-#[doc(hidden)]
 pub const HEADERS_LEN_MAX: usize = 8 * 1024;
 
 /// The header with the trace that a message belongs to, and the one for vendors' additions:
@@ -45,7 +44,7 @@ const NO_WIRE_FORMAT: &[u8] = &[u8::MAX];
 /// let mut headers = Headers::new();
 /// headers.insert("tenant", "acme")?;
 /// assert_eq!(headers.get("tenant"), Some(&b"acme"[..]));
-/// # Ok::<(), cluster_pool::HeaderError>(())
+/// # Ok::<(), cluster_pool::peer::HeaderError>(())
 /// ```
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Headers(

@@ -15,7 +15,7 @@ use std::num::NonZeroU64;
 /// All items with keys share one stream, whatever their priority. So a slow handler delays only its own key, but a lost
 /// packet or a large body delays all keys while it is on the path. One key may have 4 MiB outstanding, and all keys
 /// together 32 MiB in flight. Each item counts as its size plus 1 KiB. The last eighth of that is for keys with
-/// nothing outstanding, and with [`Overflow::Wait`](crate::Overflow::Wait) that of the queue too. So by default, their
+/// nothing outstanding, and with [`Overflow::Wait`](crate::peer::Overflow::Wait) that of the queue too. So by default, their
 /// items of up to 512 KiB pass the backlog of other keys.
 ///
 /// A request with a key goes through the message queue, and also counts in the metrics of messages. Dropping its future
@@ -25,7 +25,8 @@ use std::num::NonZeroU64;
 /// Send large data without a key.
 ///
 /// ```
-/// use cluster_pool::{Channel, Message, OrderKey, Request};
+/// use cluster_pool::peer::OrderKey;
+/// use cluster_pool::{Channel, Message, Request};
 /// use std::time::Duration;
 ///
 /// let account = OrderKey::of("alice");

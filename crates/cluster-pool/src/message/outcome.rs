@@ -14,7 +14,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
 use cluster_types::Life;
 use tokio::sync::oneshot;
 

@@ -7,7 +7,7 @@
 //! The shares are the counts in [`ORDER`]. They are not on the wire, so each node may have its own. Every index must
 //! occur there, or `next` would loop for ever.
 
-use cluster_transport::transport::StreamPriority;
+use cluster_transport::StreamPriority;
 
 /// Which messages go first. Messages of the same priority are sent in order.
 ///

@@ -53,14 +53,6 @@ impl Request {
         }
     }
 
-    /// Sends this checksum with it, which its handler finds in its context.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_checksum(mut self, checksum: Option<Checksum>) -> Self {
-        self.checksum = checksum;
-        self
-    }
-
     /// Replaces the headers.
     #[must_use]
     pub fn with_headers(self, headers: Headers) -> Self {
@@ -92,4 +84,11 @@ impl Request {
         self.compression = Some(how);
         self
     }
+}
+
+/// Sends this checksum with it, which its handler finds in its context.
+#[must_use]
+pub const fn with_checksum(mut request: Request, checksum: Option<Checksum>) -> Request {
+    request.checksum = checksum;
+    request
 }

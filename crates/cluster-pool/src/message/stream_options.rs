@@ -48,17 +48,23 @@ impl StreamOptions {
     pub fn bulk(self) -> Self {
         Self { is_bulk: true, ..self }
     }
-
-    /// Sets the deadline of a call that begins now, and may take this long.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn lasting(self, lasts: Option<Duration>) -> Self {
-        self.with_deadline(lasts.map(|span| after(Instant::now(), span)))
-    }
 }
 
 impl From<Duration> for StreamOptions {
     fn from(timeout: Duration) -> Self {
         Self::new(timeout)
+    }
+}
+
+/// What sibling crates need of [`StreamOptions`].
+pub trait StreamOptionsInternals {
+    /// Sets the deadline of a call that begins now, and may take this long.
+    #[must_use]
+    fn lasting(self, lasts: Option<Duration>) -> Self;
+}
+
+impl StreamOptionsInternals for StreamOptions {
+    fn lasting(self, lasts: Option<Duration>) -> Self {
+        self.with_deadline(lasts.map(|span| after(Instant::now(), span)))
     }
 }

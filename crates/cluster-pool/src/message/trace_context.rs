@@ -10,7 +10,8 @@ use std::str::FromStr;
 /// A span within a trace: the value of the header `traceparent`.
 ///
 /// ```
-/// use cluster_pool::{Headers, TraceParent, TraceParentError};
+/// use cluster_pool::peer::{TraceParent, TraceParentError};
+/// use cluster_pool::Headers;
 ///
 /// let parent: TraceParent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".parse()?;
 /// let mut headers = Headers::new();

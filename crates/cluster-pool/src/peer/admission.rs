@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_sites::planted;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use cluster_failure::{BackoffConfig, BreakerConfig};
+use cluster_failure::BackoffConfig;
+use cluster_failure::breaker::BreakerConfig;
 
 use super::queue::{Bounds, ENTRY, Overflow};
 use crate::flow::key_order::KEYS_BYTES_MAX;
@@ -41,7 +42,7 @@ pub struct PeerConfig {
     /// Default: `wait`. Range: `drop-oldest`, `refuse` or `wait`.
     pub overflow: Overflow,
     /// The largest body that is sent, and the largest reply that is read. To go above the default, also raise the
-    /// receiver's [`ReadLimits`](crate::ReadLimits), or use a stream.
+    /// receiver's [`ReadLimits`](crate::router::ReadLimits), or use a stream.
     /// Default: `64 MiB`. Range: `1` to `1 GiB`.
     pub message_len_max: usize,
     /// How many messages of one priority may be sent but not yet acknowledged. The default allows 5,000 a second at a
@@ -57,7 +58,7 @@ pub struct PeerConfig {
     pub requests_max: usize,
     /// How many bytes of requests to one peer may be in flight on each channel. Further ones wait, and a larger one is
     /// sent alone. Each counts as its size plus 1 KiB, unless `requests_max` is set. Requests from request handlers
-    /// have a separate budget of twice this, beyond which they fail as [overloaded](crate::PeerError::is_overloaded).
+    /// have a separate budget of twice this, beyond which they fail as [overloaded](crate::peer::PeerError::is_overloaded).
     /// Default: `32 MiB`. Range: `1` to `1 GiB`.
     pub request_bytes_max: usize,
     /// Delays between attempts to connect. Default 100 ms to 30 s.

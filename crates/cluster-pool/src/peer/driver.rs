@@ -16,7 +16,7 @@ mod watchdog;
 
 use std::sync::Arc;
 
-use cluster_transport::transport::{ConnectError, ConnectionError, LinkClass};
+use cluster_transport::{ConnectError, ConnectionError, LinkClass};
 
 use super::lifecycle::{Next, PeerState};
 use super::shared::Shared;
@@ -48,26 +48,7 @@ impl PeerDriver {
     /// # Cancel safety
     /// Dropping the future closes the peer.
     pub async fn drive(mut self) {
-        self.resume().await;
-    }
-
-    /// Like [`drive`](Self::drive), but the peer stays open if the future is dropped, and another runtime can go on.
-    ///
-    /// # Cancel safety
-    /// Safe: messages in flight are sent again.
-    #[doc(hidden)]
-    pub async fn resume(&mut self) {
-        // Each does nothing unless an earlier call was dropped in that state.
-        self.0.update_lifecycle(|lifecycle, _| {
-            lifecycle.handle_rested();
-            lifecycle.handle_abandoned();
-        });
-        tokio::select! {
-            biased;
-            () = self.run() => {}
-            never = watch_queue(&self.0) => match never {},
-            never = watch_inbox(&self.0) => match never {},
-        }
+        resume_driver(&mut self).await;
     }
 
     async fn run(&self) {
@@ -168,6 +149,24 @@ impl PeerDriver {
             End::Closed => return,
         };
         shared.update_lifecycle(|lifecycle, now| lifecycle.handle_disconnected(now, reason, orderly));
+    }
+}
+
+/// Like `drive`, but the peer stays open if the future is dropped, and another runtime can go on.
+///
+/// # Cancel safety
+/// Safe: messages in flight are sent again.
+pub async fn resume_driver(driver: &mut PeerDriver) {
+    // Each does nothing unless an earlier call was dropped in that state.
+    driver.0.update_lifecycle(|lifecycle, _| {
+        lifecycle.handle_rested();
+        lifecycle.handle_abandoned();
+    });
+    tokio::select! {
+        biased;
+        () = driver.run() => {}
+        never = watch_queue(&driver.0) => match never {},
+        never = watch_inbox(&driver.0) => match never {},
     }
 }
 

@@ -9,8 +9,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_identity::words::counted;
-use cluster_transport::transport::CloseCode;
+use cluster_identity::internal::words::counted;
+use cluster_transport::CloseCode;
 use cluster_types::{Blame, Blamed, NodeId};
 
 use super::config::PeerConfigError;
@@ -30,8 +30,10 @@ pub enum Fate {
 /// Why a peer could not be made, or a request failed.
 ///
 /// ```
-/// use cluster_pool::{Channel, CloseCode, Fate, Own, PeerError, Request, Router};
+/// use cluster_pool::peer::PeerError;
+/// use cluster_pool::transport::CloseCode;
 /// use cluster_pool::types::Life;
+/// use cluster_pool::{Channel, Fate, Own, Request, Router};
 /// use std::time::Duration;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
@@ -296,9 +298,10 @@ impl Blamed for PeerError {
 /// A message that was not queued, handed back.
 ///
 /// ```
-/// use cluster_pool::peer::RejectReason;
-/// use cluster_pool::{Channel, Message, Own, ReadLimits, Rejected, Router};
+/// use cluster_pool::peer::{RejectReason, Rejected};
+/// use cluster_pool::router::ReadLimits;
 /// use cluster_pool::types::Life;
+/// use cluster_pool::{Channel, Message, Own, Router};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -21,8 +21,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use cluster_failure::breaker::{Outcome, Permit};
-use cluster_failure::{Backoff, BreakerState, CircuitBreaker};
+use cluster_failure::breaker::{BreakerState, Outcome, Permit};
+use cluster_failure::{Backoff, CircuitBreaker};
 use cluster_sites::{always, reachable, sometimes};
 use cluster_types::{Instant, Life, Seed};
 

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use cluster_failure::BreakerState;
+use cluster_failure::breaker::BreakerState;
 
 use super::lifecycle::PeerEvent;
 use crate::message::{NotSent, Outcome};
@@ -299,7 +299,7 @@ mod tests {
             Outcome::MaybeDelivered(Unknown::LinkLost),
             Outcome::NotSent(NotSent::Expired),
             Outcome::NotSent(NotSent::Dropped),
-            Outcome::NotSent(NotSent::Refused(cluster_transport::transport::CloseCode::DONE)),
+            Outcome::NotSent(NotSent::Refused(cluster_transport::CloseCode::DONE)),
             Outcome::NotSent(NotSent::Closed),
         ];
         let mut metrics = PeerMetrics::default();

@@ -12,7 +12,8 @@ use super::Peer;
 /// other code, which cannot close it.
 ///
 /// ```
-/// use cluster_pool::{OwnedPeer, Peer};
+/// use cluster_pool::peer::OwnedPeer;
+/// use cluster_pool::Peer;
 ///
 /// /// For all code that sends to that node.
 /// fn for_others(peer: &OwnedPeer) -> Peer {

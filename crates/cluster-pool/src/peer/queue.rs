@@ -50,7 +50,7 @@ pub enum Overflow {
     /// The oldest message of the lowest queued priority is dropped to make room. If every queued message has a higher
     /// priority than the new one, the new one is rejected.
     ///
-    /// Queued messages with an [order key](crate::OrderKey) are an exception. Whatever their priority, they are dropped
+    /// Queued messages with an [order key](crate::peer::OrderKey) are an exception. Whatever their priority, they are dropped
     /// last, the oldest first, and only for a new message with a key.
     DropOldest,
     /// The message is rejected and handed back.

@@ -14,9 +14,9 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_failure::BreakerState;
-use cluster_identity::words::counted;
-use cluster_transport::transport::PathStats;
+use cluster_failure::breaker::BreakerState;
+use cluster_identity::internal::words::counted;
+use cluster_transport::PathStats;
 use cluster_types::{Life, NodeId};
 
 use super::lifecycle::PeerState;
@@ -27,7 +27,8 @@ use crate::link::Link;
 /// The state of a peer, and the reasons for it. Its `Display` is a few lines of readable text.
 ///
 /// ```no_run
-/// use cluster_pool::{Peer, PeerMetrics, PeerReport};
+/// use cluster_pool::peer::{PeerMetrics, PeerReport};
+/// use cluster_pool::Peer;
 ///
 /// fn report_losses(peer: &Peer) {
 ///     let report: PeerReport = peer.explain();

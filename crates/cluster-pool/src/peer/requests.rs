@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::transport::{LinkClass, RecvHalf};
+use cluster_transport::{LinkClass, RecvHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -97,34 +97,6 @@ impl Peer {
         .await
     }
 
-    /// Like [`call`](Self::call), but the request is made only once it is the next to be admitted: callers that wait
-    /// behind it hold no body. It must be for `channel`, and have neither headers nor an order key.
-    ///
-    /// # Errors
-    /// That of `encode`, or as for [`request`](Self::request).
-    ///
-    /// # Cancel safety
-    /// As for [`request`](Self::request).
-    #[doc(hidden)]
-    pub async fn request_lazily<E: From<PeerError>>(
-        &self,
-        channel: Channel,
-        encode: impl Fn() -> Result<Request, E>,
-        timeout: Duration,
-    ) -> Result<Reply, E> {
-        anywhere(pin!(async {
-            let call = Call::begin(self, channel, timeout)?;
-            // `at_once` would need the length now. `admit` may call `len` twice, and the first call makes the request.
-            let mut made = None;
-            let len = || made.get_or_insert_with(&encode).as_ref().map_or(0, |request| request.body.len());
-            let admitted = call.admit(None, len).await?;
-            let mut request = made.unwrap_or_else(&encode)?;
-            call.check_len(&request.body)?;
-            Ok(call.send(&mut request, admitted).await?)
-        }))
-        .await
-    }
-
     /// Opens a stream to the handler of a channel on the other side. No outcome is reported for it. It shares the link
     /// with messages and requests, which take precedence, and its flow-control window is
     /// [`QuicConfig::stream_window`](crate::QuicConfig::stream_window): for large transfers and long paths
@@ -149,29 +121,6 @@ impl Peer {
             return anywhere(Box::pin(self.open_dedicated(&request, timeout)).as_mut()).await;
         }
         anywhere(pin!(self.open_shared(&request, timeout))).await
-    }
-
-    /// Begins a stream whose whole input is known, at the cost of a request, and returns what its handler writes. The
-    /// handler must flush what is to leave before it finishes. `input` is called only if there is a link.
-    ///
-    /// `None` means that nothing was sent: the input is long, there is no link yet, or the peer is too old. The caller
-    /// then needs [`open_stream`](Self::open_stream), as it does after the codes `UNSUPPORTED` and `DRAINING`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stream_on_lane(
-        &self,
-        channel: Channel,
-        headers: Headers,
-        ends: Option<Instant>,
-        input: impl FnOnce() -> Option<Bytes>,
-    ) -> Option<Box<dyn RecvHalf>> {
-        let shared = self.shared();
-        if shared.state.lock().lifecycle.state() == PeerState::Closed {
-            return None;
-        }
-        let lease = shared.pool.lease(&shared.node)?;
-        let input = input()?;
-        StreamRequest::new(channel, headers, ends, Duration::ZERO).ok()?.begin_on_lane(&lease, input)
     }
 
     async fn open_shared(&self, request: &StreamRequest, timeout: Duration) -> Result<LinkStream, PeerError> {
@@ -282,6 +231,33 @@ impl Peer {
     }
 }
 
+/// Like `call`, but the request is made only once it is the next to be admitted: callers that wait
+/// behind it hold no body. It must be for `channel`, and have neither headers nor an order key.
+///
+/// # Errors
+/// That of `encode`, or as for `request`.
+///
+/// # Cancel safety
+/// As for `request`.
+pub async fn request_lazily<E: From<PeerError>>(
+    peer: &Peer,
+    channel: Channel,
+    encode: impl Fn() -> Result<Request, E>,
+    timeout: Duration,
+) -> Result<Reply, E> {
+    anywhere(pin!(async {
+        let call = Call::begin(peer, channel, timeout)?;
+        // `at_once` would need the length now. `admit` may call `len` twice, and the first call makes the request.
+        let mut made = None;
+        let len = || made.get_or_insert_with(&encode).as_ref().map_or(0, |request| request.body.len());
+        let admitted = call.admit(None, len).await?;
+        let mut request = made.unwrap_or_else(&encode)?;
+        call.check_len(&request.body)?;
+        Ok(call.send(&mut request, admitted).await?)
+    }))
+    .await
+}
+
 /// Counts a caller that waits for a link, which makes the driver dial.
 struct Caller<'a>(&'a Shared);
 
@@ -296,5 +272,49 @@ impl<'a> Caller<'a> {
 impl Drop for Caller<'_> {
     fn drop(&mut self) {
         self.0.state.lock().callers -= 1;
+    }
+}
+
+/// What sibling crates need of [`Peer`].
+pub trait PeerInternals {
+    /// Begins a stream whose whole input is known, at the cost of a request, and returns what its handler writes. The
+    /// handler must flush what is to leave before it finishes. `input` is called only if there is a link.
+    ///
+    /// `None` means that nothing was sent: the input is long, there is no link yet, or the peer is too old. The caller
+    /// then needs `open_stream`, as it does after the codes `UNSUPPORTED` and `DRAINING`.
+    #[must_use]
+    fn stream_on_lane(
+        &self,
+        channel: Channel,
+        headers: Headers,
+        ends: Option<Instant>,
+        input: impl FnOnce() -> Option<Bytes>,
+    ) -> Option<Box<dyn RecvHalf>>;
+
+    /// Notes whether the application has this peer, and so could call `receive`. If not, and the router has handlers
+    /// for messages, the messages in the inbox wait only a second for a first `receive`. After a call with `true`,
+    /// further calls change nothing.
+    fn set_claimed(&self, is_claimed: bool);
+}
+
+impl PeerInternals for Peer {
+    fn stream_on_lane(
+        &self,
+        channel: Channel,
+        headers: Headers,
+        ends: Option<Instant>,
+        input: impl FnOnce() -> Option<Bytes>,
+    ) -> Option<Box<dyn RecvHalf>> {
+        let shared = self.shared();
+        if shared.state.lock().lifecycle.state() == PeerState::Closed {
+            return None;
+        }
+        let lease = shared.pool.lease(&shared.node)?;
+        let input = input()?;
+        StreamRequest::new(channel, headers, ends, Duration::ZERO).ok()?.begin_on_lane(&lease, input)
+    }
+
+    fn set_claimed(&self, is_claimed: bool) {
+        self.shared().inbox.set_claimed(is_claimed);
     }
 }

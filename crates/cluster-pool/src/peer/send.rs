@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_sites::planted;
-use cluster_transport::transport::LinkClass;
+use cluster_transport::LinkClass;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -61,23 +61,6 @@ impl Peer {
         // Boxed, so that the callers above do not move its large state.
         let Ok(queued) = Box::pin(self.queue(flow, None, None, async { Ok::<_, Infallible>(message) })).await;
         queued
-    }
-
-    /// Like [`send`](Self::send), but the message, of this priority, is made only once it is the next to be queued:
-    /// callers that wait hold none.
-    ///
-    /// # Errors
-    /// That of `make`, and within, as for [`send`](Self::send).
-    ///
-    /// # Cancel safety
-    /// As for [`send`](Self::send).
-    #[doc(hidden)]
-    pub async fn send_lazily<E>(
-        &self,
-        priority: Priority,
-        make: impl FnOnce() -> Result<Message, E>,
-    ) -> Result<Result<Ticket, Rejected>, E> {
-        self.queue(Flow::Priority(priority), None, None, async { make() }).await
     }
 
     /// Queues a message once those that came before it in its flow are queued. `make` is awaited only then, so a sender
@@ -315,6 +298,22 @@ impl Peer {
         }
         Ok(ticket)
     }
+}
+
+/// Like `send`, but the message, of this priority, is made only once it is the next to be queued:
+/// callers that wait hold none.
+///
+/// # Errors
+/// That of `make`, and within, as for `send`.
+///
+/// # Cancel safety
+/// As for `send`.
+pub async fn send_lazily<E>(
+    peer: &Peer,
+    priority: Priority,
+    make: impl FnOnce() -> Result<Message, E>,
+) -> Result<Result<Ticket, Rejected>, E> {
+    peer.queue(Flow::Priority(priority), None, None, async { make() }).await
 }
 
 /// A sender's entry in the wait list of a room, which is left by dropping this; leaving twice does no harm. The drop

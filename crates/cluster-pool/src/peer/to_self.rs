@@ -31,8 +31,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::transport::{CloseCode, pipe};
-use cluster_types::sync::Mutex;
+use cluster_transport::CloseCode;
+use cluster_transport::internal::pipe;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Life, NodeId};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;

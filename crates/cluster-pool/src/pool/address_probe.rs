@@ -11,7 +11,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cluster_transport::transport::{CloseCode, ConnectError, LinkClass};
+use cluster_transport::{CloseCode, ConnectError, LinkClass};
 
 use super::ConnectionPool;
 use super::error::DialError;

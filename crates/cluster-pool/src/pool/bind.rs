@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use cluster_identity::Credentials;
-use cluster_transport::quic::{BindError, QuicConfig, QuicTransport};
-use cluster_transport::transport::Transport;
+use cluster_transport::{BindError, QuicConfig, QuicTransport, Transport};
 use cluster_types::{Incarnation, Life};
 
 use super::{ConnectionPool, PoolConfig, Serving, StreamServer};
@@ -18,7 +17,7 @@ impl ConnectionPool {
     /// The [crate's page](crate) has an example.
     ///
     /// Each call begins a new [life](Self::life) at the present time, by which peers notice a restart. For another
-    /// transport, an [`Admission`](crate::Admission) or the events of control links, use [`start`](Self::start).
+    /// transport, an [`Admission`](crate::hello::Admission) or the events of control links, use [`start`](Self::start).
     ///
     /// # Errors
     /// The address cannot be bound, or the credentials cannot be used.

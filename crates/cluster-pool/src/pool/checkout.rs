@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cluster_sites::planted;
-use cluster_transport::transport::LinkClass;
+use cluster_transport::LinkClass;
 use cluster_types::NodeId;
 
 use super::ConnectionPool;
@@ -34,13 +34,6 @@ use super::tasks::install::install;
 use crate::link::AnyGuard;
 
 impl ConnectionPool {
-    /// From now on, while many inbound handshakes are in flight, all other tasks run before the next one begins. This
-    /// is for a pool with a runtime of its own: on an application's busy runtime, handshakes would wait too long.
-    #[doc(hidden)]
-    pub fn pace_handshakes(&self) {
-        self.0.handshakes.pace();
-    }
-
     /// The data link to a peer. If there is none, it is dialled at `addr`. Concurrent callers share one dial and its
     /// outcome.
     ///

@@ -7,9 +7,8 @@ use std::sync::Weak;
 
 use cluster_identity::Role;
 use cluster_lifeline::Keys;
-use cluster_transport::transport::Connection;
+use cluster_transport::Connection;
 
-use super::ConnectionPool;
 use super::event::ClientLifelines;
 use super::shared::Shared;
 use crate::link::lifeline::keys_of;
@@ -25,14 +24,6 @@ impl Drop for AdmittedKeys {
         if let Some(port) = self.port.upgrade() {
             port.dismiss_client(&self.keys);
         }
-    }
-}
-
-impl ConnectionPool {
-    /// Lets clients that connect from now on hold lifelines to this port. Only the first call has an effect.
-    #[doc(hidden)]
-    pub fn offer_lifelines(&self, port: Weak<dyn ClientLifelines>) {
-        self.0.client_lifelines.get_or_init(|| port);
     }
 }
 

@@ -13,10 +13,10 @@
 use std::time::Duration;
 
 use cluster_sites::planted;
-use cluster_transport::transport::CloseCode;
-use tokio_util::sync::CancellationToken;
+use cluster_transport::CloseCode;
 
 use super::ConnectionPool;
+use super::internal::PoolInternals;
 use super::shared::Shared;
 use crate::link::Link;
 
@@ -38,20 +38,6 @@ impl ConnectionPool {
     #[must_use]
     pub fn is_draining(&self) -> bool {
         self.0.shutdown.is_draining()
-    }
-
-    /// The owner cancels this when it begins to stop. Peers that dial then hear that it drains, but are still served.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stopping(&self) -> &CancellationToken {
-        self.0.shutdown.announcement()
-    }
-
-    /// From now on, a control dial fails at once unless it has its connection already. So once every dial has ended, no
-    /// further peer learns of this node from a hello that it has dialled with.
-    #[doc(hidden)]
-    pub fn stop_control_dials(&self) {
-        self.0.shutdown.stop_control_dials();
     }
 
     /// Like [`drain`](Self::drain), but this side may still dial data links, for the calls of handlers that are running.

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_transport::transport::{ConnectError, ConnectionError, Side, Silence};
+use cluster_transport::{ConnectError, ConnectionError, Side, Silence};
 use cluster_types::{Blame, Blamed, NodeId};
 
 use crate::wire::hello::HelloError;
@@ -96,7 +96,8 @@ impl DialError {
 /// Why the pool returned no link.
 ///
 /// ```
-/// use cluster_pool::{DialError, HelloError, PoolError};
+/// use cluster_pool::hello::HelloError;
+/// use cluster_pool::pool::{DialError, PoolError};
 /// use std::sync::Arc;
 ///
 /// fn advice(error: &PoolError) -> &'static str {

@@ -15,8 +15,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_lifeline::Keys;
-use cluster_transport::spawn::Spawner;
-use cluster_transport::transport::CloseCode;
+use cluster_transport::{CloseCode, Spawner};
 use cluster_types::NodeId;
 use tokio::sync::oneshot;
 
@@ -37,7 +36,8 @@ pub struct DialTarget {
 /// What happened on the control links.
 ///
 /// ```no_run
-/// use cluster_pool::{ConnectionPool, DialTarget, InboundRequest, PoolEvent};
+/// use cluster_pool::pool::{DialTarget, InboundRequest, PoolEvent};
+/// use cluster_pool::ConnectionPool;
 /// use std::net::SocketAddr;
 /// use tokio::sync::mpsc::Receiver;
 ///
@@ -121,8 +121,10 @@ impl InboundRequest {
 /// A [`Router`](crate::Router) serves them by channel. Without one:
 ///
 /// ```no_run
-/// use cluster_pool::link::LinkStream;
-/// use cluster_pool::{AdmitAll, ConnectionPool, Link, PoolConfig, Serving, StreamServer};
+/// use cluster_pool::hello::AdmitAll;
+/// use cluster_pool::link::{Link, LinkStream};
+/// use cluster_pool::pool::StreamServer;
+/// use cluster_pool::{ConnectionPool, PoolConfig, Serving};
 /// use std::sync::Arc;
 ///
 /// /// Echoes each stream.
@@ -172,7 +174,6 @@ impl StreamServer for NoStreams {
 }
 
 /// The TCP port at which clients hold lifelines. It has the number of the pool's own port. A simulated node has none.
-#[doc(hidden)]
 pub trait ClientLifelines: Send + Sync + fmt::Debug {
     /// Whether this process listens on the port.
     fn is_listening(&self) -> bool;
@@ -189,9 +190,10 @@ pub trait ClientLifelines: Send + Sync + fmt::Debug {
 /// An admission that needs the pool holds a weak reference to it, because the pool holds the admission:
 ///
 /// ```no_run
-/// use cluster_pool::{
-///     Admission, ConnectionPool, Hello, LinkClass, NoStreams, PoolConfig, Refusal, Serving, WeakPool,
-/// };
+/// use cluster_pool::hello::{Admission, Refusal};
+/// use cluster_pool::pool::{NoStreams, WeakPool};
+/// use cluster_pool::transport::LinkClass;
+/// use cluster_pool::{ConnectionPool, Hello, PoolConfig, Serving};
 /// use std::sync::{Arc, OnceLock};
 ///
 /// /// Lets clients in only while the pool has fewer than forty connections.

@@ -15,9 +15,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_transport::transport::{ConnectError, Connection, LinkClass, Transport};
+use cluster_transport::{ConnectError, Connection, LinkClass, Transport};
 use cluster_types::NodeId;
-use cluster_types::sync::RwLock;
+use cluster_types::internal::sync::RwLock;
 use futures_util::future::{Either, select};
 
 use super::ConnectionPool;

@@ -8,7 +8,8 @@
 
 use std::ops::Deref;
 
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
+use cluster_transport::internal::is_shared;
 
 use crate::link::Link;
 
@@ -21,7 +22,7 @@ use crate::link::Link;
 ///
 /// ```no_run
 /// # async fn example(pool: cluster_pool::ConnectionPool) -> Result<(), Box<dyn std::error::Error>> {
-/// use cluster_pool::Lease;
+/// use cluster_pool::pool::Lease;
 /// use tokio::io::AsyncWriteExt;
 ///
 /// let lease: Lease = pool.get_or_create(&"b".parse()?, "10.0.0.2:7946".parse()?).await?;
@@ -69,7 +70,7 @@ impl Drop for Lease {
     fn drop(&mut self) {
         let was_last = self.0.note_returned();
         // A private or bulk link is of no use to any other caller. Its open streams may finish before it is closed.
-        if was_last && !self.0.class().is_shared() {
+        if was_last && !is_shared(self.0.class()) {
             self.0.wind_down(CloseCode::DONE);
         }
     }

@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cluster_transport::transport::TransportDrops;
+use cluster_transport::TransportDrops;
 
 /// A limit that was reached. Each is an index into [`LimitCounters`], and a field of [`LimitsReached`].
 #[derive(Debug, Clone, Copy)]

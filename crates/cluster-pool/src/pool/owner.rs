@@ -14,7 +14,7 @@
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
 
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
 
 use super::shared::Shared;
 

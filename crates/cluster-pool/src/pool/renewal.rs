@@ -13,11 +13,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_identity::{
-    Credentials, CredentialsSource, PkiError, ReloadError, Revocations, Validity, date, display_chain,
-};
-use cluster_transport::spawn::Spawner;
-use cluster_types::sync::Mutex;
+use cluster_identity::internal::{CredentialsInternals, RevocationsInternals, date, display_chain};
+use cluster_identity::{Credentials, CredentialsSource, PkiError, ReloadError, Revocations, Validity};
+use cluster_transport::Spawner;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Blame, Blamed};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -67,7 +66,6 @@ type CheckRequest = oneshot::Sender<Result<bool, RenewalError>>;
 const REQUESTS_MAX: usize = 8;
 
 /// Uses the credentials and revocations that a source provides.
-#[doc(hidden)]
 pub trait CredentialsUser: Send + Sync {
     /// Presents these credentials from now on, and trusts their authorities.
     ///
@@ -81,7 +79,6 @@ pub trait CredentialsUser: Send + Sync {
 
 /// Checks a source periodically until dropped.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Renewal {
     status: Arc<Mutex<RenewalStatus>>,
     requests: mpsc::Sender<CheckRequest>,

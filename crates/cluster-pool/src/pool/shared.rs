@@ -9,11 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use cluster_identity::Revocations;
-use cluster_sites::planted;
-use cluster_sites::{reachable, sometimes};
-use cluster_transport::spawn::Spawner;
-use cluster_transport::transport::{CloseCode, LinkClass, Transport};
-use cluster_types::sync::RwLock;
+use cluster_sites::{planted, reachable, sometimes};
+use cluster_transport::{CloseCode, LinkClass, Spawner, Transport};
+use cluster_types::internal::sync::RwLock;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_util::task::TaskTracker;
 

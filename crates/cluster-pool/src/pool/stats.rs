@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_types::NodeId;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use super::limit_counters::LimitsReached;
 use crate::link::Link;
@@ -57,7 +57,8 @@ pub struct PeerStats {
 /// Statistics of all data connections of a pool.
 ///
 /// ```no_run
-/// use cluster_pool::{ConnectionPool, PeerStats, PoolStats};
+/// use cluster_pool::pool::{PeerStats, PoolStats};
+/// use cluster_pool::ConnectionPool;
 ///
 /// fn report_losses(pool: &ConnectionPool) {
 ///     let PoolStats { peers, .. } = pool.stats();

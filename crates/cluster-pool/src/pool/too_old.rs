@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_identity::{Identity, Role};
-use cluster_transport::transport::Connection;
+use cluster_transport::Connection;
 use cluster_types::NodeId;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::wire::hello::HelloError;

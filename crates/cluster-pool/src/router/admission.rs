@@ -8,7 +8,7 @@
 
 use std::io;
 
-use cluster_transport::transport::RecvHalf;
+use cluster_transport::RecvHalf;
 
 use crate::message::Channel;
 use crate::wire;

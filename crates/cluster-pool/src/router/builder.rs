@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use cluster_transport::spawn::Spawner;
+use cluster_transport::Spawner;
 
 use super::{ChannelTaken, Memory, Router, Table, UNLIMITED};
 use crate::flow::read_budget::{ReadBudget, ReadLimits};
@@ -30,7 +30,7 @@ impl RouterBuilder {
     /// Runs the handlers on this spawner instead of in the links' own tasks, so that a handler that blocks its thread
     /// delays no packets.
     ///
-    /// For another runtime, call [`RuntimeSpawner::current`](crate::RuntimeSpawner::current) while holding the guard of
+    /// For another runtime, call [`RuntimeSpawner::current`](cluster_transport::RuntimeSpawner::current) while holding the guard of
     /// its `Handle::enter`.
     #[must_use]
     pub fn run_on(mut self, spawner: Arc<dyn Spawner>) -> Self {

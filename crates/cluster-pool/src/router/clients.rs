@@ -11,9 +11,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
 use cluster_types::NodeId;
-use cluster_types::sync::RwLock;
+use cluster_types::internal::sync::RwLock;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
@@ -51,7 +51,6 @@ impl OpenChannels {
 }
 
 /// The last client that a handler was closed to.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RefusedClient {
     client: NodeId,
@@ -78,19 +77,6 @@ impl Router {
     /// A client may have the name of a member, so check [`Context::is_client`] before you trust [`Context::node`].
     pub fn open_to_clients(&self, channel: Channel) {
         self.0.open_channels.application.write().insert(channel);
-    }
-
-    /// The handlers that have refused a client in the last two minutes, and are still closed.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn refused_clients(&self) -> Vec<RefusedClient> {
-        let open = self.0.open_channels.application.read();
-        let mut refused = self.activity().refused_clients.lock();
-        refused.retain(|(channel, _), (_, at)| at.elapsed() < LISTED_FOR && !open.contains(channel));
-        refused
-            .iter()
-            .map(|(&(channel, what), (client, _))| RefusedClient { client: client.clone(), channel, what })
-            .collect()
     }
 
     /// The reason for the caller, if it is a client that may not call this handler. The refusal is counted and listed.
@@ -121,6 +107,18 @@ impl Router {
         log.log(|held_back| tracing::warn!(held_back, "{}", RefusedClient { client, channel, what }));
         Some(format!("{} {channel}: the server needs `Router::open_to_clients({channel:?})`", wire::ONLY_MEMBERS))
     }
+}
+
+/// The handlers that have refused a client in the last two minutes, and are still closed.
+#[must_use]
+pub fn refused_clients(router: &Router) -> Vec<RefusedClient> {
+    let open = router.0.open_channels.application.read();
+    let mut refused = router.activity().refused_clients.lock();
+    refused.retain(|(channel, _), (_, at)| at.elapsed() < LISTED_FOR && !open.contains(channel));
+    refused
+        .iter()
+        .map(|(&(channel, what), (client, _))| RefusedClient { client: client.clone(), channel, what })
+        .collect()
 }
 
 /// Ends a streaming call with this reason as its outcome.

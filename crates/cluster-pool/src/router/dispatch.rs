@@ -16,8 +16,8 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_transport::transport::{CloseCode, SendHalf};
-use cluster_types::envelope::EnvelopeError;
+use cluster_transport::{CloseCode, SendHalf};
+use cluster_types::EnvelopeError;
 use tokio::time::Instant;
 
 use super::admission::{Announced, read_announcement};

@@ -25,9 +25,8 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use cluster_sites::planted;
-use cluster_transport::transport::{CloseCode, RecvHalf};
-use cluster_types::NodeId;
-use cluster_types::envelope::EnvelopeError;
+use cluster_transport::{CloseCode, RecvHalf};
+use cluster_types::{EnvelopeError, NodeId};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;

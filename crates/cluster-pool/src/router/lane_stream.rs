@@ -9,8 +9,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use cluster_transport::transport::{CloseCode, SendHalf, StreamPriority};
-use cluster_types::sync::Mutex;
+use cluster_transport::{CloseCode, SendHalf, StreamPriority};
+use cluster_types::internal::sync::Mutex;
 use futures_util::future::BoxFuture;
 use tokio::io::AsyncWrite;
 use tokio::sync::oneshot;

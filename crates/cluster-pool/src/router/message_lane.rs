@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::transport::{CloseCode, StreamPriority, stream_code};
-use cluster_types::envelope::EnvelopeError;
+use cluster_transport::{CloseCode, StreamPriority, stream_code};
+use cluster_types::EnvelopeError;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 

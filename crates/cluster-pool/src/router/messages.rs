@@ -8,7 +8,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
 use cluster_types::NodeId;
 use tokio::time::Instant;
 

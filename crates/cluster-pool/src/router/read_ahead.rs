@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
-use cluster_transport::transport::{CloseCode, RecvHalf};
+use cluster_transport::{CloseCode, RecvHalf};
 use tokio::io::{AsyncRead, ReadBuf};
 
 /// Yields the bytes that were read ahead, then the rest of the stream.

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use cluster_transport::transport::{CloseCode, RecvHalf, SendHalf};
+use cluster_transport::{CloseCode, RecvHalf, SendHalf};
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 

@@ -55,7 +55,7 @@ pub struct RouterStats {
     /// Streams that violated the protocol.
     pub violations: u64,
     /// Replies that were too long to send. Their requesters got
-    /// [`PeerError::ReplyTooLong`](crate::PeerError::ReplyTooLong).
+    /// [`PeerError::ReplyTooLong`](crate::peer::PeerError::ReplyTooLong).
     pub replies_too_long: u64,
     /// How often a handler held its thread for 100 ms or more, by blocking or by computing. Everything else on that
     /// thread had to wait.

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use cluster_transport::transport::{CloseCode, StreamPriority};
+use cluster_transport::{CloseCode, StreamPriority};
 
 use super::Router;
 use super::clients::refuse_call;

@@ -13,12 +13,11 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use cluster_types::sync::RwLock;
+use cluster_types::internal::sync::RwLock;
 
 use crate::message::{Channel, Headers};
 
 /// Marks what operators' tools send. It has channels of its own, so it never reaches an application's handler or inbox.
-#[doc(hidden)]
 pub const ADMIN_HEADER: &str = "cluster-admin";
 
 /// The channel already has a handler of this kind.

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::Notify;
 
 #[derive(Debug)]

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_secs(1);

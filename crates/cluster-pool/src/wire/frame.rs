@@ -16,8 +16,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use cluster_types::envelope::{self, EnvelopeError, HEADER_LEN};
-use cluster_types::{Blame, Blamed};
+use cluster_types::internal::envelope::{self, HEADER_LEN};
+use cluster_types::{Blame, Blamed, EnvelopeError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

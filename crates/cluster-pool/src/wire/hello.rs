@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_identity::Role;
-use cluster_transport::transport::{CloseCode, Connection, ConnectionError, LinkClass, RecvHalf, SendHalf};
+use cluster_transport::{CloseCode, Connection, ConnectionError, LinkClass, RecvHalf, SendHalf};
 use cluster_types::{Blame, Blamed, Facts, FactsError, Incarnation, Life, NodeId};
 
 use super::frame::{Frame, FrameError, note_end, read_frame, write_frame};
@@ -42,9 +42,9 @@ pub use fields::Hello;
 pub use limit::ConnectionLimit;
 
 /// The lowest protocol version supported, which is that of 0.9.0.
-pub const PROTOCOL_MIN: u16 = 1;
+pub(crate) const PROTOCOL_MIN: u16 = 1;
 /// The highest protocol version supported.
-pub const PROTOCOL_MAX: u16 = 2;
+pub(crate) const PROTOCOL_MAX: u16 = 2;
 /// The first protocol version in which a stream may begin on the request lane.
 pub(crate) const PROTOCOL_OF_LANE_STREAMS: u16 = 2;
 
@@ -311,7 +311,7 @@ pub async fn greet_as_client(
 ///
 /// # Errors
 /// See [`HelloError`].
-pub async fn read_hello(connection: &dyn Connection) -> Result<Hello, HelloError> {
+pub(crate) async fn read_hello(connection: &dyn Connection) -> Result<Hello, HelloError> {
     let (_send, mut recv) = in_time(connection.accept_bi()).await?;
     let frame = in_time(read_known(&mut *recv)).await?;
     Heard::decode(&frame, connection).map(|heard| heard.hello)
@@ -378,7 +378,7 @@ async fn tell_old_server(send: &mut dyn SendHalf, recv: &mut dyn RecvHalf, notic
 /// # Errors
 /// See [`HelloError`]. The peer has been told the reason, and the connection is closed. Neither is done if the stream
 /// cannot be opened or the welcome cannot be written.
-pub async fn greet_as_server(
+pub(crate) async fn greet_as_server(
     connection: &dyn Connection,
     own: &Hello,
     admission: &dyn Admission,

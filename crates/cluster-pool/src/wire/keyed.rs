@@ -8,7 +8,7 @@
 //! `HEAD_LEN` must stay, because a shorter head is an error.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
 
 use super::frame::FrameError;
 use super::{

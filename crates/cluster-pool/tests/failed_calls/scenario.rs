@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::client::ClientHost;
+use cluster_pool::client::{ClientHost, Policy, Retry};
+use cluster_pool::resolver::SystemResolver;
 use cluster_pool::{
-    Channel, ConnectionConfig, ConnectionManager, HandlerError, ManagedConnection, Policy, PoolConfig, Retry, Router,
-    SystemResolver, request_fn,
+    Channel, ConnectionConfig, ConnectionManager, HandlerError, ManagedConnection, PoolConfig, Router, request_fn,
 };
 use cluster_testkit::{TestCluster, Wire};
-use cluster_types::seed::Rng;
-use cluster_types::{NodeId, Seed};
+use cluster_types::{NodeId, Rng, Seed};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};

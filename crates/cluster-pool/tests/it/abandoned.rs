@@ -4,13 +4,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::router::RouterBuilder;
+use cluster_pool::peer::{OrderKey, OwnedPeer, PeerError};
+use cluster_pool::router::{ReadLimits, RequestHandler, RouterBuilder};
 use cluster_pool::service::{Inbound, service_handler};
 use cluster_pool::{
-    Channel, CloseCode, Context, HandlerError, OrderKey, Own, OwnedPeer, Peer, PeerConfig, PeerError, PoolConfig,
-    ReadLimits, Reply, Request, RequestHandler, Router, RuntimeSpawner, request_fn,
+    Channel, Context, HandlerError, Own, Peer, PeerConfig, PoolConfig, Reply, Request, Router, request_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::{CloseCode, RuntimeSpawner};
 use cluster_types::Life;
 use futures_util::future::join_all;
 use tokio::task::JoinSet;

@@ -4,7 +4,8 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::{HandlerError, Message, OrderKey, Outcome, Own, Received, Request, Router, message_fn, request_fn};
+use cluster_pool::peer::OrderKey;
+use cluster_pool::{HandlerError, Message, Outcome, Own, Received, Request, Router, message_fn, request_fn};
 use cluster_types::Life;
 use futures_util::future::join_all;
 use tokio::task::{JoinSet, block_in_place};

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use cluster_pool::{
-    BindError, Channel, ConnectionPool, Credentials, LinkClass, Peer, PeerConfig, PoolConfig, QuicConfig, Router,
-    request_fn,
+    Channel, ConnectionPool, Credentials, Peer, PeerConfig, PoolConfig, QuicConfig, Router, request_fn,
 };
+use cluster_transport::{BindError, LinkClass};
 use tokio::task::JoinSet;
 
 use crate::clients::client;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::identity::Validity;
-use cluster_pool::{
-    Authority, Channel, ConnectionPool, Peer, PeerConfig, PoolConfig, QuicConfig, ReadLimits, Router, request_fn,
-};
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_pool::router::ReadLimits;
+use cluster_pool::{Authority, Channel, ConnectionPool, Peer, PeerConfig, PoolConfig, QuicConfig, Router, request_fn};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

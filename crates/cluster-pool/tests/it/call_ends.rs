@@ -4,12 +4,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::calls::UntypedCall;
+use cluster_pool::calls::{ITEM_LEN_MAX, UntypedCall};
+use cluster_pool::peer::OwnedPeer;
 use cluster_pool::{
-    CallError, Channel, Context, Fate, HandlerError, ITEM_LEN_MAX, ItemReceiver, ItemSender, OwnedPeer, Peer,
-    PeerConfig, PoolConfig, Router, StreamingCall, stream_fn,
+    CallError, Channel, Context, Fate, HandlerError, ItemReceiver, ItemSender, Peer, PeerConfig, PoolConfig, Router,
+    StreamingCall, stream_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;

@@ -5,17 +5,21 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::calls::traits::{Requester, RequesterExt};
-use cluster_pool::calls::{RETRY_BUFFER_LEN, UntypedCall};
-use cluster_pool::client::{ClientHost, MemberHost};
+use cluster_pool::calls::{CallHalves, RETRY_BUFFER_LEN, UntypedCall};
+use cluster_pool::client::{ClientHost, MemberHost, Retry};
+use cluster_pool::peer::StreamOptions;
+use cluster_pool::resolver::SystemResolver;
+use cluster_pool::traits::{Requester, RequesterExt};
 use cluster_pool::types::Life;
 use cluster_pool::{
-    CallError, CallHalves, Channel, ConnectionConfig, ConnectionManager, Context, Fate, HandlerError, Headers,
-    ItemReceiver, ItemSender, LinkClass, Own, PeerConfig, PoolConfig, Retry, Router, StreamOptions, StreamingCall,
-    SystemResolver, stream_fn,
+    CallError, Channel, ConnectionConfig, ConnectionManager, Context, Fate, HandlerError, Headers, ItemReceiver,
+    ItemSender, Own, PeerConfig, PoolConfig, Router, StreamingCall, stream_fn,
 };
+use cluster_testkit::links::TestNode;
 use cluster_testkit::mocks::MockRequester;
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::LinkClass;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

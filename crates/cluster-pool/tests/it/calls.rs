@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use cluster_pool::peer::OwnedPeer;
 use cluster_pool::{
-    CallError, Channel, Context, Fate, HandlerError, ItemReceiver, ItemSender, OwnedPeer, Peer, Router, StreamingCall,
-    TypedError,
+    CallError, Channel, Context, Fate, HandlerError, ItemReceiver, ItemSender, Peer, Router, StreamingCall, TypedError,
 };
 use tokio::sync::Notify;
 

@@ -3,10 +3,11 @@
 use cluster_pool::peer::NotSent;
 use cluster_pool::service::{Inbound, service_handler};
 use cluster_pool::{
-    Channel, CloseCode, ConnectionConfig, ConnectionManager, Context, Message, Outcome, Peer, PeerConfig, PoolConfig,
-    Router, message_fn, request_fn,
+    Channel, ConnectionConfig, ConnectionManager, Context, Message, Outcome, Peer, PeerConfig, PoolConfig, Router,
+    message_fn, request_fn,
 };
-use cluster_testkit::links::{TestCluster, Wire};
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::CloseCode;
 use tokio::io::AsyncReadExt;
 
 use crate::node::{Node, TIMEOUT};
@@ -105,6 +106,6 @@ async fn the_refusal_of_a_call_has_the_code_of_a_mismatch_on_the_wire() {
     let mut frame = Vec::new();
     tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut frame)).await.unwrap().unwrap();
     // A refusal has the length of its fields, the code 18, and the reason.
-    let body = &frame[cluster_types::envelope::HEADER_LEN..];
+    let body = &frame[cluster_types::internal::envelope::HEADER_LEN..];
     assert!(body.starts_with(b"\x04\x12\0\0\0only members may call channel 1"), "{body:?}");
 }

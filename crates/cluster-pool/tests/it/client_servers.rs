@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_pool::client::{ClientHost, RetryError};
-use cluster_pool::{
-    ClientError, ConnectionConfig, ConnectionManager, PeerError, Policy, Resolver, Retry, RuntimeSpawner,
-};
+use cluster_pool::client::{ClientError, ClientHost, Policy, Retry, RetryError};
+use cluster_pool::peer::PeerError;
+use cluster_pool::resolver::Resolver;
+use cluster_pool::{ConnectionConfig, ConnectionManager};
 use cluster_testkit::links::{ECHO, Script, TestServer};
 use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::RuntimeSpawner;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
@@ -222,7 +223,7 @@ async fn each_kind_of_bad_server_is_told_apart() {
     bad.act(Script::RefuseConnections);
     // Closes the connections of its clients, which cannot connect again.
     bad.node().pool.revoke("client/app".parse().unwrap());
-    bad.node().pool.revoke(cluster_pool::Revocations::none());
+    bad.node().pool.revoke(cluster_identity::Revocations::none());
     let turned_out = async {
         while manager.stats().total.connected > 1 {
             tokio::task::yield_now().await;

@@ -4,14 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::client::ClientHost;
+use cluster_pool::client::{ClientHost, Policy, Retry};
 use cluster_pool::link::LinkStream;
+use cluster_pool::peer::PeerError;
+use cluster_pool::resolver::SystemResolver;
 use cluster_pool::{
-    Channel, CloseCode, ConnectionConfig, ConnectionManager, Headers, ManagedConnection, PeerError, Policy, PoolConfig,
-    Retry, Router, SystemResolver, TypedRequest, request_fn, stream_fn,
+    Channel, ConnectionConfig, ConnectionManager, Headers, ManagedConnection, PoolConfig, Router, TypedRequest,
+    request_fn, stream_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
-use cluster_types::envelope;
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::CloseCode;
+use cluster_types::internal::envelope;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use cluster_identity::{Identity, ReloadError, Revocations};
 use cluster_pool::identity::Validity;
-use cluster_pool::{
-    Authority, Credentials, Identity, LinkClass, PoolConfig, PoolError, QuicConfig, QuicTransport, ReloadError,
-    Revocations, Role, Transport,
-};
+use cluster_pool::pool::PoolError;
+use cluster_pool::{Authority, Credentials, PoolConfig, QuicConfig, QuicTransport, Role, Transport};
+use cluster_transport::LinkClass;
 
 use crate::node::{Node, TIMEOUT, authority, credentials, echo, unix_s, until};
 
@@ -91,7 +91,7 @@ async fn dials_by_address_and_by_name_share_one_link() {
     let full = a.pool.get_or_create_at("127.0.0.1:9".parse().unwrap()).await.unwrap_err();
     assert!(matches!(full, PoolError::PoolFull { current: 1, max: 1 }), "{full}");
     // The pool remembers which node is there. Once the link is gone, it dials the address again.
-    first.close(cluster_pool::CloseCode::DONE);
+    first.close(cluster_transport::CloseCode::DONE);
     drop((first, second));
     let again = a.pool.get_or_create_at(b.addr).await.unwrap();
     assert_eq!(echo(&again, b"again?").await, b"again?");
@@ -121,14 +121,14 @@ async fn certificates_and_authorities_are_replaced_without_a_restart() {
     b.pool.reload(&renewed).unwrap();
     assert_eq!(echo(&before, b"still?").await, b"still?");
     drop(before);
-    a.pool.lease(&b.name).unwrap().close(cluster_pool::CloseCode::DONE);
+    a.pool.lease(&b.name).unwrap().close(cluster_transport::CloseCode::DONE);
     let after = a.data(&b).await;
     assert_eq!(after.remote_fingerprint(), renewed.fingerprint());
     assert_ne!(shown, renewed.fingerprint());
     assert_eq!(echo(&after, b"well?").await, b"well?");
     // The dialling side presents it, too.
     drop(after);
-    a.pool.lease(&b.name).unwrap().close(cluster_pool::CloseCode::DONE);
+    a.pool.lease(&b.name).unwrap().close(cluster_transport::CloseCode::DONE);
     until("both have seen its end", || a.data_links() + b.data_links() == 0).await;
     drop(b.data(&a).await);
     until("it has come in", || a.data_links() == 1).await;

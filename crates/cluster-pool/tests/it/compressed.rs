@@ -1,9 +1,10 @@
 //! Compressed bodies: receivers get the original, and never more than they accept.
 
 use bytes::Bytes;
-use cluster_pool::{
-    Compression, LinkClass, Message, Outcome, OwnedPeer, PeerError, ReadLimits, Request, Router, message_fn, request_fn,
-};
+use cluster_pool::peer::{Compression, OwnedPeer, PeerError};
+use cluster_pool::router::ReadLimits;
+use cluster_pool::{Message, Outcome, Request, Router, message_fn, request_fn};
+use cluster_transport::LinkClass;
 use tokio::sync::mpsc;
 
 use crate::node::TIMEOUT;

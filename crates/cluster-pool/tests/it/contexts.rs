@@ -4,10 +4,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_pool::peer::{PeerError, StreamOptions, TraceParent};
 use cluster_pool::{
-    Channel, Context, Fate, HandlerError, Headers, Message, PeerError, Request, Router, RuntimeSpawner, StreamOptions,
-    TraceParent, message_fn, request_fn, stream_fn,
+    Channel, Context, Fate, HandlerError, Headers, Message, Request, Router, message_fn, request_fn, stream_fn,
 };
+use cluster_transport::RuntimeSpawner;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;

@@ -13,7 +13,8 @@ fn corpus(target: &str) -> Vec<Vec<u8>> {
 #[test]
 fn the_committed_corpus_of_links_breaks_nothing() {
     type Target = (&'static str, fn(&[u8]));
-    let targets: [Target; 2] = [("hello", cluster_pool::fuzzing::hello), ("frames", cluster_pool::fuzzing::frames)];
+    let targets: [Target; 2] =
+        [("hello", cluster_pool::internal::fuzzing::hello), ("frames", cluster_pool::internal::fuzzing::frames)];
     for (name, target) in targets {
         let inputs = corpus(name);
         assert!(inputs.len() >= 5, "{name}: {} inputs", inputs.len());
@@ -25,7 +26,7 @@ fn the_committed_corpus_of_links_breaks_nothing() {
 fn the_committed_corpus_of_files_breaks_nothing() {
     let inputs = corpus("files");
     assert!(inputs.len() >= 5, "{} inputs", inputs.len());
-    inputs.iter().for_each(|bytes| cluster_pool::fuzzing::files(bytes));
+    inputs.iter().for_each(|bytes| cluster_identity::internal::fuzzing::files(bytes));
 }
 
 proptest! {
@@ -34,8 +35,8 @@ proptest! {
         for mut input in corpus("files") {
             let at = at % input.len();
             input[at] = value;
-            cluster_pool::fuzzing::files(&input);
-            cluster_pool::fuzzing::files(&[&input[..at], &bytes].concat());
+            cluster_identity::internal::fuzzing::files(&input);
+            cluster_identity::internal::fuzzing::files(&[&input[..at], &bytes].concat());
         }
     }
 
@@ -48,8 +49,8 @@ proptest! {
             input
         });
         for bytes in wellformed.chain([bytes]) {
-            cluster_pool::fuzzing::hello(&bytes);
-            cluster_pool::fuzzing::frames(&bytes);
+            cluster_pool::internal::fuzzing::hello(&bytes);
+            cluster_pool::internal::fuzzing::frames(&bytes);
         }
     }
 }

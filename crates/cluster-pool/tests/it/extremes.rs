@@ -6,15 +6,22 @@ mod table;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_failure::{BackoffConfig, BreakerConfig, Jitter};
-use cluster_pool::client::ClientHost;
+use cluster_failure::breaker::BreakerConfig;
+use cluster_failure::{BackoffConfig, Jitter};
+use cluster_pool::client::{ClientHost, Retry};
 use cluster_pool::identity::Validity;
+use cluster_pool::internal::encoding;
+use cluster_pool::peer::{Compression, OrderKey, Overflow, OwnedPeer};
+use cluster_pool::resolver::SystemResolver;
+use cluster_pool::router::ReadLimits;
 use cluster_pool::{
-    Authority, Channel, Compression, ConnectionConfig, ConnectionManager, Headers, Message, OrderKey, Overflow, Own,
-    OwnedPeer, Peer, PeerConfig, PoolConfig, QuicConfig, QuicTransport, ReadLimits, Request, Retry, Router,
-    StreamingCall, SystemResolver, TypedRequest, encoding, frame, message_fn, request_fn, streaming_fn,
+    Authority, Channel, ConnectionConfig, ConnectionManager, Headers, Message, Own, Peer, PeerConfig, PoolConfig,
+    QuicConfig, QuicTransport, Request, Router, StreamingCall, TypedRequest, frame, message_fn, request_fn,
+    streaming_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use table::{Extreme, check, rows};

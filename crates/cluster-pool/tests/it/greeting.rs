@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use cluster_pool::frame::{read_frame, write_frame};
+use cluster_pool::hello::{Admission, Refusal};
+use cluster_pool::pool::{DialTarget, PoolEvent};
 use cluster_pool::transport::BiStream;
-use cluster_pool::{
-    Admission, Connection, DialTarget, Hello, LinkClass, PoolConfig, PoolEvent, QuicConfig, QuicTransport, Refusal,
-    Serving, Transport,
-};
+use cluster_pool::{Hello, PoolConfig, QuicConfig, QuicTransport, Serving, Transport};
+use cluster_transport::{Connection, LinkClass};
 use tokio::sync::Semaphore;
 
 use crate::node::{Node, authority, credentials};

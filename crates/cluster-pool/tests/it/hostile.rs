@@ -5,11 +5,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_pool::peer::{OwnedPeer, PeerError};
+use cluster_pool::pool::Lease;
 use cluster_pool::transport::stream_code;
 use cluster_pool::{
-    Channel, CloseCode, ConnectionPool, Lease, Message, Outcome, OwnedPeer, Peer, PeerConfig, PeerError, PoolConfig,
-    QuicConfig, QuicTransport, Router, Serving, Transport, message_fn, request_fn,
+    Channel, ConnectionPool, Message, Outcome, Peer, PeerConfig, PoolConfig, QuicConfig, QuicTransport, Router,
+    Serving, Transport, message_fn, request_fn,
 };
+use cluster_transport::CloseCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
@@ -70,7 +73,7 @@ impl Scene {
 }
 
 fn frame(kind: u16, body: &[u8]) -> Vec<u8> {
-    let mut bytes = cluster_types::envelope::header(kind, body.len()).to_vec();
+    let mut bytes = cluster_types::internal::envelope::header(kind, body.len()).to_vec();
     bytes.extend_from_slice(body);
     bytes
 }
@@ -79,7 +82,7 @@ fn frame(kind: u16, body: &[u8]) -> Vec<u8> {
 async fn a_malformed_or_unknown_frame_ends_only_its_own_stream() {
     let scene = scene().await;
     let another_version = [9, 70, 0, 4, 0, 0, 0];
-    let too_long = cluster_types::envelope::header(70, 1 << 30);
+    let too_long = cluster_types::internal::envelope::header(70, 1 << 30);
     let bad: [(&str, Vec<u8>); 6] = [
         ("garbage", vec![0xff; 64]),
         ("another version", another_version.to_vec()),
@@ -223,7 +226,7 @@ async fn a_flood_of_handshakes_is_bounded() {
     let mut dials = JoinSet::new();
     for _ in 0..600 {
         let (stranger, addr) = (Arc::clone(&stranger), scene.victim.addr);
-        dials.spawn(async move { stranger.connect(addr, cluster_pool::LinkClass::Data).await.is_ok() });
+        dials.spawn(async move { stranger.connect(addr, cluster_transport::LinkClass::Data).await.is_ok() });
     }
     scene.friend_is_healthy().await;
     let outcomes = tokio::time::timeout(Duration::from_secs(30), dials.join_all()).await.unwrap();
@@ -238,8 +241,8 @@ async fn a_malformed_answer_is_reported_as_such() {
     #[derive(Debug)]
     struct Says(Vec<u8>);
     #[async_trait::async_trait]
-    impl cluster_pool::StreamServer for Says {
-        async fn serve(&self, _link: &cluster_pool::Link, mut stream: cluster_pool::link::LinkStream) {
+    impl cluster_pool::pool::StreamServer for Says {
+        async fn serve(&self, _link: &cluster_pool::link::Link, mut stream: cluster_pool::link::LinkStream) {
             let _ = stream.recv.read_u8().await;
             let _ = stream.send.write_all(&self.0).await;
             stream.send.finish();

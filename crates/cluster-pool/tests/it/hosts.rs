@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_pool::{ClientError, ConnectionConfig, ConnectionManager, PeerError, Router, request_fn};
+use cluster_pool::client::ClientError;
+use cluster_pool::peer::PeerError;
+use cluster_pool::{ConnectionConfig, ConnectionManager, Router, request_fn};
 
 use crate::clients::client;
 use crate::node::{Node, authority, credentials};

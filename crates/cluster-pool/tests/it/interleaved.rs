@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_pool::identity::Validity;
-use cluster_pool::{
-    Authority, ConnectionPool, Credentials, Hello, LinkClass, PoolConfig, PoolEvent, Serving, Spawner, Task, Transport,
-};
-use cluster_testkit::{MemoryNet, MemoryTransport};
+use cluster_pool::pool::PoolEvent;
+use cluster_pool::{Authority, ConnectionPool, Credentials, Hello, PoolConfig, Serving, Spawner, Transport};
+use cluster_testkit::memory::{MemoryNet, MemoryTransport};
+use cluster_transport::{LinkClass, Task};
 use cluster_types::{Incarnation, Life, NodeId};
 use shuttle::scheduler::{PctScheduler, RandomScheduler, Scheduler};
 use shuttle::sync::atomic::AtomicBool;
@@ -55,7 +55,7 @@ fn run<F: Future<Output = ()>>(
     config.failure_persistence = failures;
     config.max_steps = shuttle::MaxSteps::FailAfter(STEPS_MAX);
     // After a failure, this is dropped with the thread's other locals.
-    let _crossings = cluster_sites::at_crossings(let_others_run);
+    let _crossings = cluster_sites::internal::at_crossings(let_others_run);
     let authority = Authority::generate("test".parse().unwrap(), 1_795_000_000).unwrap();
     let credentials =
         ["a", "b", "c"].map(|name| authority.issue(&name.parse().unwrap(), Validity::days(1_795_000_000, 30)).unwrap());
@@ -66,7 +66,7 @@ fn run<F: Future<Output = ()>>(
         let _entered = clock.enter();
         drop(shuttle::future::spawn(pass_time(Arc::clone(&clock))));
         shuttle::future::block_on(test(Stage { net: MemoryNet::new(), credentials: Arc::clone(&credentials) }));
-        assert_eq!(cluster_sites::take_broken_here(), [], "what holds always");
+        assert_eq!(cluster_sites::internal::take_broken_here(), [], "what holds always");
     });
 }
 
@@ -148,7 +148,7 @@ impl Node {
     /// Closes the link to another node, if there is one.
     fn cut(&self, other: &NodeId) {
         if let Some(link) = self.pool.current(LinkClass::Data, other) {
-            link.close(cluster_pool::CloseCode::DONE);
+            link.close(cluster_transport::CloseCode::DONE);
         }
     }
 

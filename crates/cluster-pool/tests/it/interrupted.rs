@@ -6,8 +6,10 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::{CallError, Channel, PeerConfig, PoolConfig, PoolError, Router, StreamingCall};
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_pool::pool::PoolError;
+use cluster_pool::{CallError, Channel, PeerConfig, PoolConfig, Router, StreamingCall};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 

@@ -5,11 +5,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_pool::peer::{OrderKey, OwnedPeer, PeerError};
 use cluster_pool::{
-    Channel, CloseCode, Message, OrderKey, Outcome, Own, OwnedPeer, Peer, PeerConfig, PeerError, PoolConfig, Received,
-    Reply, Request, Router, Ticket, message_fn, request_fn,
+    Channel, Message, Outcome, Own, Peer, PeerConfig, PoolConfig, Received, Reply, Request, Router, Ticket, message_fn,
+    request_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::CloseCode;
 use cluster_types::Life;
 use futures_util::future::join_all;
 use tokio::task::JoinSet;

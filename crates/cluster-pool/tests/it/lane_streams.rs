@@ -4,12 +4,15 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_pool::internal::PeerInternals;
 use cluster_pool::link::LinkStream;
+use cluster_pool::peer::OwnedPeer;
 use cluster_pool::transport::{RecvHalf, stream_code};
 use cluster_pool::{
-    Channel, CloseCode, ConnectionPool, Context, Headers, Hello, LinkClass, OwnedPeer, PeerConfig, PoolConfig,
-    QuicConfig, QuicTransport, Router, Serving, Transport, request_fn, stream_fn,
+    Channel, ConnectionPool, Context, Headers, Hello, PeerConfig, PoolConfig, QuicConfig, QuicTransport, Router,
+    Serving, Transport, request_fn, stream_fn,
 };
+use cluster_transport::{CloseCode, LinkClass};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

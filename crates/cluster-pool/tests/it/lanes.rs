@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::{
-    Channel, CloseCode, Fate, HandlerError, OwnedPeer, Peer, PeerConfig, PeerError, Router, request_fn,
-};
+use cluster_pool::peer::{OwnedPeer, PeerError};
+use cluster_pool::{Channel, Fate, HandlerError, Peer, PeerConfig, Router, request_fn};
+use cluster_transport::CloseCode;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 

@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_lifeline::{Acceptor, Keys};
-use cluster_pool::client::{AvoidReason, ClientHost, HostHealth};
-use cluster_pool::pool::ClientLifelines;
-use cluster_pool::{
-    ConnectionConfig, ConnectionManager, OverTcp, PoolConfig, QuicConfig, Retry, Router, SystemResolver, request_fn,
-};
-use cluster_testkit::links::ECHO;
-use cluster_testkit::{TestCluster, TestNode, Wire};
+use cluster_pool::client::{AvoidReason, ClientHost, HostHealth, Retry};
+use cluster_pool::internal::{ClientLifelines, PoolInternals};
+use cluster_pool::resolver::SystemResolver;
+use cluster_pool::{ConnectionConfig, ConnectionManager, PoolConfig, QuicConfig, Router, request_fn};
+use cluster_testkit::links::{ECHO, TestNode};
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::OverTcp;
 use outside_tools::wait::{bounded, ensure, until};
 use tokio::sync::Notify;
 

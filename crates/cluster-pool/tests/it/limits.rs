@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_pool::{CloseCode, LinkClass, PoolConfig, PoolError};
+use cluster_pool::PoolConfig;
+use cluster_pool::pool::PoolError;
+use cluster_transport::{CloseCode, LinkClass};
 use cluster_types::{Blame, Blamed};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use cluster_pool::link::LinkStream;
-use cluster_pool::{CloseCode, Lease, Link, LinkClass, PoolConfig, PoolEvent, QuicConfig, Serving, StreamServer};
+use cluster_pool::link::{Link, LinkStream};
+use cluster_pool::pool::{Lease, PoolEvent, StreamServer};
+use cluster_pool::{PoolConfig, QuicConfig, Serving};
+use cluster_transport::{CloseCode, LinkClass};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Barrier;
 

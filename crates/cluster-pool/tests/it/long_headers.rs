@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::client::ClientHost;
+use cluster_pool::peer::{OrderKey, PeerError, StreamOptions};
+use cluster_pool::resolver::SystemResolver;
 use cluster_pool::{
-    Channel, ConnectionConfig, ConnectionManager, Context, Fate, Headers, Message, OrderKey, Outcome, Own, PeerConfig,
-    PeerError, PoolConfig, Request, Router, StreamOptions, SystemResolver, message_fn, request_fn, stream_fn,
+    Channel, ConnectionConfig, ConnectionManager, Context, Fate, Headers, Message, Outcome, Own, PeerConfig,
+    PoolConfig, Request, Router, message_fn, request_fn, stream_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 use cluster_types::{Blame, Blamed, Life};
 
 const CHANNEL: Channel = Channel(1);

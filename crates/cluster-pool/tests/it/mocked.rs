@@ -5,15 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::client::ClientHost;
+use cluster_pool::client::{ClientError, ClientHost};
+use cluster_pool::hello::Refusal;
+use cluster_pool::peer::{PeerError, PeerEvent};
+use cluster_pool::pool::PoolError;
 use cluster_pool::transport::TransportDrops;
 use cluster_pool::{
-    CertificateFault, Channel, ClientError, CloseCode, ConnectError, ConnectionConfig, ConnectionError,
-    ConnectionManager, ConnectionPool, Context, HandlerError, Hello, LinkClass, Message, Outcome, Peer, PeerConfig,
-    PeerError, PeerEvent, PoolConfig, PoolError, Refusal, Router, RuntimeSpawner, Serving, Side,
+    Channel, ConnectionConfig, ConnectionManager, ConnectionPool, Context, HandlerError, Hello, Message, Outcome, Peer,
+    PeerConfig, PoolConfig, Router, Serving,
 };
 use cluster_testkit::mocks::{MockAdmission, MockMessageHandler, MockRequestHandler, MockResolver, MockTransport};
 use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::{CertificateFault, CloseCode, ConnectError, ConnectionError, LinkClass, RuntimeSpawner, Side};
 use cluster_types::{Incarnation, Life, NodeId};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,7 +27,7 @@ pub(crate) fn addr(port: u16) -> SocketAddr {
 
 pub(crate) fn hello() -> Hello {
     Hello::of(
-        &cluster_pool::Identity::node("test".parse().unwrap(), "a".parse().unwrap()),
+        &cluster_identity::Identity::node("test".parse().unwrap(), "a".parse().unwrap()),
         Life::from_raw(1),
         Incarnation::from_raw(1),
         addr(1),

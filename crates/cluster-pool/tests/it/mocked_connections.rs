@@ -3,13 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster_pool::pool::PoolError;
 use cluster_pool::transport::{Incoming, TransportDrops, stream_code};
-use cluster_pool::{
-    Channel, CloseCode, ConnectError, Connection, ConnectionError, ConnectionPool, Hello, LinkClass, PeerConfig,
-    PoolConfig, PoolError, Router, Serving,
-};
+use cluster_pool::{Channel, ConnectionPool, Hello, PeerConfig, PoolConfig, Router, Serving};
 use cluster_testkit::mocks::{MockConnection, MockStreamHandler, MockStreamServer, MockTransport};
 use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::{CloseCode, ConnectError, Connection, ConnectionError, LinkClass};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::mocked::{TIMEOUT, addr, hello};

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::client::{ClientHost, RetryError};
+use cluster_pool::client::{ClientHost, Policy, Retry, RetryError};
+use cluster_pool::peer::PeerError;
+use cluster_pool::resolver::SystemResolver;
 use cluster_pool::{
-    Channel, CloseCode, ConnectionConfig, ConnectionManager, Encoding, Fate, Message, Outcome, PeerConfig, PeerError,
-    Policy, PoolConfig, Request, Retry, Router, StreamingCall, SystemResolver, TypedError, TypedMessage, TypedRequest,
-    streaming_fn,
+    Channel, ConnectionConfig, ConnectionManager, Encoding, Fate, Message, Outcome, PeerConfig, PoolConfig, Request,
+    Router, StreamingCall, TypedError, TypedMessage, TypedRequest, streaming_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::CloseCode;
 use outside_tools::in_child_process;
 use serde::{Deserialize, Serialize};
 
@@ -136,7 +139,7 @@ fn encoding_a_deep_request_reply_or_item_is_an_error() {
         assert!(Request::of(deep.0.0.as_ref().unwrap(), S).unwrap_err().to_string().contains(STACK));
         assert!(peer.ask(&Build(200_000), S).await.unwrap_err().to_string().contains(STACK));
         let (mut items, _replies) = peer.open_call::<Filters>(None, S).await.unwrap();
-        assert!(cluster_pool::display_chain(&items.send(&deep.0).await.unwrap_err()).contains(STACK));
+        assert!(cluster_identity::internal::display_chain(&items.send(&deep.0).await.unwrap_err()).contains(STACK));
     });
 }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_pool::identity::Validity;
-use cluster_pool::link::LinkStream;
+use cluster_pool::link::{Link, LinkStream};
+use cluster_pool::pool::{DialTarget, Lease, PoolEvent, StreamServer};
+use cluster_pool::transport::LinkClass;
 use cluster_pool::{
-    Authority, ConnectionPool, Credentials, DialTarget, Hello, Lease, Link, LinkClass, PoolConfig, PoolEvent,
-    QuicConfig, QuicTransport, Serving, StreamServer, Transport,
+    Authority, ConnectionPool, Credentials, Hello, PoolConfig, QuicConfig, QuicTransport, Serving, Transport,
 };
 use cluster_types::{Incarnation, Life, NodeId};
 use outside_tools::wait::{self, ensure};

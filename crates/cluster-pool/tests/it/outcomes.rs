@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use cluster_pool::peer::NotSent;
-use cluster_pool::{CloseCode, Outcome, Received, Router, message_fn};
+use cluster_pool::{Outcome, Received, Router, message_fn};
+use cluster_transport::CloseCode;
 use tokio::sync::Notify;
 
 use crate::speakers::{WORDS, outcome, pair, received, words};

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use cluster_identity::Revocations;
 use cluster_pool::identity::{CredentialsSource, Naming, Role, Token, TokenSource, Validity};
-use cluster_pool::{
-    Authority, CertificateFault, CloseCode, ConnectionError, Credentials, Link, LinkClass, PoolConfig, PoolError,
-    PoolEvent, QuicConfig, Revocations, Serving,
-};
+use cluster_pool::link::Link;
+use cluster_pool::pool::{PoolError, PoolEvent};
+use cluster_pool::{Authority, Credentials, PoolConfig, QuicConfig, Serving};
+use cluster_transport::{CertificateFault, CloseCode, ConnectionError, LinkClass};
 use outside_tools::openssl::{BOTH_USAGES, Openssl};
 use outside_tools::skip_without;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};

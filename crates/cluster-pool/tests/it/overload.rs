@@ -5,12 +5,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_pool::peer::NotSent;
+use cluster_pool::internal::PeerInternals;
+use cluster_pool::link::{Link, LinkStream};
+use cluster_pool::peer::{NotSent, OrderKey, PeerError};
+use cluster_pool::pool::StreamServer;
+use cluster_pool::router::ReadLimits;
 use cluster_pool::{
-    Channel, CloseCode, Fate, HandlerError, Link, LinkStream, Message, OrderKey, Outcome, Peer, PeerConfig, PeerError,
-    PoolConfig, QuicConfig, ReadLimits, Request, Router, Serving, StreamServer, message_fn, request_fn,
+    Channel, Fate, HandlerError, Message, Outcome, Peer, PeerConfig, PoolConfig, QuicConfig, Request, Router, Serving,
+    message_fn, request_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::CloseCode;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 

@@ -13,12 +13,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_pool::link::LinkStream;
+use cluster_pool::peer::{OwnedPeer, Priority};
+use cluster_pool::router::StreamHandler;
 use cluster_pool::{
-    Channel, Congestion, Context, LinkClass, Message, Outcome, OwnedPeer, Peer, PeerConfig, PoolConfig, Priority,
-    QuicConfig, Router, StreamHandler, message_fn, request_fn,
+    Channel, Context, Message, Outcome, Peer, PeerConfig, PoolConfig, QuicConfig, Router, message_fn, request_fn,
 };
-use cluster_testkit::net::{Bandwidth, Latency};
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::{Bandwidth, Latency, LinkModel};
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::{Congestion, LinkClass};
 use outside_tools::{first_of, sized};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;

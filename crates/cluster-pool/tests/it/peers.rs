@@ -9,11 +9,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_pool::link::LinkStream;
-use cluster_pool::peer::{NotSent, RejectReason, Unknown};
+use cluster_pool::peer::{NotSent, Overflow, PeerError, PeerState, Priority, RejectReason, Unknown};
+use cluster_pool::router::StreamHandler;
 use cluster_pool::{
-    Channel, CloseCode, Context, Fate, HandlerError, LinkClass, Message, Outcome, Overflow, Peer, PeerConfig,
-    PeerError, PeerState, Priority, Received, Router, StreamHandler, message_fn, request_fn,
+    Channel, Context, Fate, HandlerError, Message, Outcome, Peer, PeerConfig, Received, Router, message_fn, request_fn,
 };
+use cluster_transport::{CloseCode, LinkClass};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::peer::{NotSent, RejectReason, Unknown};
-use cluster_pool::router::RouterBuilder;
-use cluster_pool::{
-    CloseCode, Fate, MESSAGE_LEN_MAX, Message, Outcome, PeerConfig, PeerError, PeerEvent, PeerState, ReadLimits,
-    Router, request_fn,
-};
+use cluster_pool::peer::{NotSent, PeerError, PeerEvent, PeerState, RejectReason, Unknown};
+use cluster_pool::router::{MESSAGE_LEN_MAX, ReadLimits, RouterBuilder};
+use cluster_pool::{Fate, Message, Outcome, PeerConfig, Router, request_fn};
+use cluster_transport::CloseCode;
 
 use crate::node::{TIMEOUT, authority, credentials, until};
 use crate::speakers::{ECHO, Speaker, WORDS, echo_router, in_time, outcome, pair, received, words};

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_pool::{
-    Channel, CloseCode, LinkClass, Message, Outcome, Peer, PeerConfig, PeerMetrics, PoolConfig, Router, Ticket,
-};
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_pool::peer::PeerMetrics;
+use cluster_pool::{Channel, Message, Outcome, Peer, PeerConfig, PoolConfig, Router, Ticket};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::{CloseCode, LinkClass};
 use cluster_types::Seed;
 
 const BALL: Channel = Channel(1);

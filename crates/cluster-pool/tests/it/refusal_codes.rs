@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use cluster_pool::{
-    Channel, CloseCode, Fate, Link, LinkStream, Peer, PeerConfig, PoolConfig, QuicConfig, Router, Serving,
-    StreamServer, StreamingCall,
-};
+use cluster_pool::link::{Link, LinkStream};
+use cluster_pool::pool::StreamServer;
+use cluster_pool::{Channel, Fate, Peer, PeerConfig, PoolConfig, QuicConfig, Router, Serving, StreamingCall};
+use cluster_transport::CloseCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
@@ -28,7 +28,7 @@ impl StreamServer for Refuses {
     async fn serve(&self, _link: &Link, mut stream: LinkStream) {
         const KIND_REFUSAL: u16 = 72;
         let body = [&[4][..], &self.0.0.to_le_bytes(), b"no"].concat();
-        let frame = [&cluster_types::envelope::header(KIND_REFUSAL, body.len())[..], &body].concat();
+        let frame = [&cluster_types::internal::envelope::header(KIND_REFUSAL, body.len())[..], &body].concat();
         let _ = stream.recv.read_u8().await;
         let _ = stream.send.write_all(&frame).await;
         stream.send.finish();

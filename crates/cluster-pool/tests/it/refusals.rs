@@ -1,11 +1,12 @@
 //! Dials that are refused for a certificate or at a limit: both sides report the same reason.
 
-use cluster_pool::Pki;
+use cluster_identity::{Identity, Pki, Revocations};
+use cluster_pool::client::ClientError;
+use cluster_pool::hello::HelloError;
 use cluster_pool::identity::Validity;
-use cluster_pool::{Authority, CertificateFault, Credentials, DialTarget, Identity, LinkClass, Revocations};
-use cluster_pool::{
-    ClientError, ConnectionConfig, ConnectionManager, DialError, HelloError, PoolConfig, PoolError, Role,
-};
+use cluster_pool::pool::{DialError, DialTarget, PoolError};
+use cluster_pool::{Authority, ConnectionConfig, ConnectionManager, Credentials, PoolConfig, Role};
+use cluster_transport::{CertificateFault, LinkClass};
 
 use crate::node::{Node, authority, credentials, echo, unix_s, until};
 use crate::warnings::Warnings;

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use cluster_pool::internal::PoolInternals;
 use cluster_pool::{PoolConfig, Router};
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use cluster_pool::{
-    CloseCode, ConnectError, Connection, Credentials, Incoming, LinkClass, QuicConfig, QuicTransport, ReloadError,
-    Revocations, Transport,
-};
+use cluster_identity::{ReloadError, Revocations};
+use cluster_pool::transport::{CloseCode, ConnectError, Connection, Incoming, LinkClass};
+use cluster_pool::{Credentials, QuicConfig, QuicTransport, Transport};
 use tokio::sync::Barrier;
 
 /// QUIC on loopback, watched.

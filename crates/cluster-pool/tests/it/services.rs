@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_pool::peer::PeerError;
 use cluster_pool::service::{Inbound, load_shedding_handler, service_handler};
-use cluster_pool::{Fate, HandlerError, PeerConfig, PeerError, Reply, Request, Router, request_fn};
+use cluster_pool::{Fate, HandlerError, PeerConfig, Reply, Request, Router, request_fn};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tower::retry::budget::{Budget, TpsBudget};

@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::client::{ClientHost, RetryError};
-use cluster_pool::peer::NotSent;
+use cluster_pool::client::{ClientHost, Retry, RetryError};
+use cluster_pool::peer::{Compression, NotSent, OrderKey, OwnedPeer};
+use cluster_pool::resolver::SystemResolver;
 use cluster_pool::{
-    CallError, Channel, CloseCode, Compression, ConnectionConfig, ConnectionManager, Fate, Message, OrderKey, Outcome,
-    Own, OwnedPeer, PeerConfig, PoolConfig, Request, Retry, Router, StreamingCall, SystemResolver, TypedMessage,
-    TypedRequest, streaming_fn,
+    CallError, Channel, ConnectionConfig, ConnectionManager, Fate, Message, Outcome, Own, PeerConfig, PoolConfig,
+    Request, Router, StreamingCall, TypedMessage, TypedRequest, streaming_fn,
 };
-use cluster_testkit::{TestCluster, TestNode, Wire};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::CloseCode;
 use cluster_types::Life;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -100,7 +102,7 @@ const MESSAGE_OPTIONS: [fn(Message) -> Message; 3] = [
     |message| message.with_compression(Compression::Lz4),
 ];
 
-async fn check_requests(call: impl AsyncFn(Request) -> Result<cluster_pool::Reply, cluster_pool::PeerError>) {
+async fn check_requests(call: impl AsyncFn(Request) -> Result<cluster_pool::Reply, cluster_pool::peer::PeerError>) {
     for (way, options) in REQUEST_OPTIONS.into_iter().enumerate() {
         for len in LENS {
             let moved = Request::of(&echo::<_, Old>(New::Get(7, padding(len))), S).unwrap();
@@ -113,7 +115,7 @@ async fn check_requests(call: impl AsyncFn(Request) -> Result<cluster_pool::Repl
     }
 }
 
-async fn check_replies(call: impl AsyncFn(Request) -> Result<cluster_pool::Reply, cluster_pool::PeerError>) {
+async fn check_replies(call: impl AsyncFn(Request) -> Result<cluster_pool::Reply, cluster_pool::peer::PeerError>) {
     for (way, options) in REQUEST_OPTIONS.into_iter().enumerate() {
         for len in LENS {
             let delete = Old::Delete(7, padding(len));

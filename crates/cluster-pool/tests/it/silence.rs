@@ -4,9 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::{Channel, LinkClass, Message, Outcome, PeerConfig, PeerEvent, PoolConfig, Router, request_fn};
-use cluster_testkit::net::Group;
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_pool::peer::PeerEvent;
+use cluster_pool::{Channel, Message, Outcome, PeerConfig, PoolConfig, Router, request_fn};
+use cluster_testkit::net::{Group, LinkModel};
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::LinkClass;
 use tokio::time::Instant;
 
 const ECHO: Channel = Channel(1);

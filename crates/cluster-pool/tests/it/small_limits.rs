@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::link::LinkStream;
+use cluster_pool::peer::{OrderKey, Priority};
 use cluster_pool::{
-    Channel, Message, OrderKey, Outcome, Peer, PeerConfig, PoolConfig, Priority, Request, Router, message_fn,
-    request_fn, stream_fn,
+    Channel, Message, Outcome, Peer, PeerConfig, PoolConfig, Request, Router, message_fn, request_fn, stream_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;

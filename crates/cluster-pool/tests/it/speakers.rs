@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_pool::peer::OwnedPeer;
 use cluster_pool::{
-    Channel, Message, Outcome, OwnedPeer, Peer, PeerConfig, PoolConfig, QuicConfig, Received, Router, Serving, Ticket,
-    request_fn,
+    Channel, Message, Outcome, Peer, PeerConfig, PoolConfig, QuicConfig, Received, Router, Serving, Ticket, request_fn,
 };
 use outside_tools::wait;
 use tokio::task::JoinSet;

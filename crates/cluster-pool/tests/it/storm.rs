@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_pool::link::LinkStream;
-use cluster_pool::{
-    Channel, Context, Link, LinkClass, Outcome, Peer, PeerConfig, PoolConfig, Priority, Received, Router,
-    StreamHandler, message_fn, request_fn,
-};
+use cluster_pool::link::{Link, LinkStream};
+use cluster_pool::peer::Priority;
+use cluster_pool::router::StreamHandler;
+use cluster_pool::{Channel, Context, Outcome, Peer, PeerConfig, PoolConfig, Received, Router, message_fn, request_fn};
 use cluster_sites::internal::Bug;
-use cluster_testkit::net::Guard;
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::{Guard, LinkModel};
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::LinkClass;
+use cluster_types::{Rng, Seed};
 use outside_tools::{first_of, sized};
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;

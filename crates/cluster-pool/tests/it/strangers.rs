@@ -2,9 +2,12 @@
 
 use std::net::UdpSocket;
 
-use cluster_pool::hello::HELLO_TIMEOUT;
+use cluster_identity::Identity;
 use cluster_pool::identity::Validity;
-use cluster_pool::{BindError, DialTarget, Identity, LinkClass, QuicConfig, QuicTransport, Role, Transport};
+use cluster_pool::internal::hello::HELLO_TIMEOUT;
+use cluster_pool::pool::DialTarget;
+use cluster_pool::{QuicConfig, QuicTransport, Role, Transport};
+use cluster_transport::{BindError, LinkClass};
 
 use crate::node::{Node, TIMEOUT, authority, credentials, echo, unix_s};
 
@@ -122,7 +125,7 @@ async fn another_protocol_is_named_with_both_ranges() {
     let greet = async {
         let connection = near.connect(far.local_addr(), LinkClass::Data).await.unwrap();
         let own = crate::node::hello(&credentials(&prod, "near"), 1, near.local_addr());
-        cluster_pool::hello::greet_as_client(&*connection, &own, LinkClass::Data, None).await.unwrap_err()
+        cluster_pool::internal::hello::greet_as_client(&*connection, &own, LinkClass::Data, None).await.unwrap_err()
     };
     let (told, error) = tokio::time::timeout(TIMEOUT, async { tokio::join!(serve, greet) }).await.unwrap();
     assert_eq!(error.to_string(), "the peer speaks protocol 7 to 9, this node 1 to 2");

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_pool::frame::write_frame;
-use cluster_pool::link::LinkStream;
+use cluster_pool::link::{Link, LinkStream};
+use cluster_pool::pool::{Lease, StreamServer};
 use cluster_pool::transport::stream_code;
-use cluster_pool::{
-    CloseCode, Lease, Link, LinkClass, PeerConfig, PoolConfig, QuicConfig, Router, Serving, StreamServer,
-};
+use cluster_pool::{PeerConfig, PoolConfig, QuicConfig, Router, Serving};
+use cluster_transport::{CloseCode, LinkClass};
 use tokio::io::AsyncReadExt;
 
 use crate::node::{Node, TIMEOUT, authority, credentials, until};

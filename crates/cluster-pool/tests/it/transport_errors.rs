@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_pool::display_chain;
-use cluster_testkit::LinkModel;
+use cluster_identity::internal::display_chain;
+use cluster_testkit::net::LinkModel;
 use tokio::time::timeout;
 
 use crate::isolation::world::{Role, World};

@@ -8,13 +8,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::link::LinkStream;
+use cluster_pool::peer::OwnedPeer;
 use cluster_pool::transport::stream_code;
 use cluster_pool::{
-    Channel, CloseCode, ConnectionPool, Message, Outcome, OwnedPeer, Peer, PeerConfig, PoolConfig, Router, Serving,
-    message_fn, request_fn, stream_fn,
+    Channel, ConnectionPool, Message, Outcome, Peer, PeerConfig, PoolConfig, Router, Serving, message_fn, request_fn,
+    stream_fn,
 };
-use cluster_testkit::net::{Bandwidth, Latency};
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::{Bandwidth, Latency, LinkModel};
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::CloseCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_pool::{Link, LinkClass};
+use cluster_pool::link::Link;
+use cluster_transport::LinkClass;
 use cluster_types::Incarnation;
 use tokio::io::AsyncWriteExt;
 

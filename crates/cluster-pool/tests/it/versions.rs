@@ -3,13 +3,16 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use cluster_identity::Identity;
 use cluster_pool::frame::{Frame, read_frame, write_frame};
+use cluster_pool::hello::HelloError;
 use cluster_pool::identity::Validity;
+use cluster_pool::pool::{DialError, DialTarget, PoolError, PoolEvent};
 use cluster_pool::transport::BiStream;
 use cluster_pool::{
-    Authority, CloseCode, Connection, ConnectionConfig, ConnectionManager, Credentials, DialError, DialTarget,
-    HelloError, Identity, LinkClass, PoolError, PoolEvent, QuicConfig, QuicTransport, Role, Transport,
+    Authority, ConnectionConfig, ConnectionManager, Credentials, QuicConfig, QuicTransport, Role, Transport,
 };
+use cluster_transport::{CloseCode, Connection, LinkClass};
 use cluster_types::NodeId;
 use serde::Deserialize;
 use tokio::io::AsyncReadExt;

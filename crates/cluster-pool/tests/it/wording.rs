@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_pool::typed::typed_request_fn;
-use cluster_pool::{Channel, CloseCode, Encoding, PeerConfig, PoolConfig, Request, Router, TypedRequest};
+use cluster_pool::{Channel, Encoding, PeerConfig, PoolConfig, Request, Router, TypedRequest, typed_request_fn};
 use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::CloseCode;
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Search {

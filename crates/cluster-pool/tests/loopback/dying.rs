@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use cluster_pool::{ConnectionConfig, ConnectionManager, Fate, LinkClass, PeerConfig, PoolConfig, Router};
-use cluster_testkit::links::{ECHO, Script};
-use cluster_testkit::{TestCluster, TestServer, Wire};
+use cluster_pool::{ConnectionConfig, ConnectionManager, Fate, PeerConfig, PoolConfig, Router};
+use cluster_testkit::links::{ECHO, Script, TestServer};
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::LinkClass;
 use outside_tools::stage::{TIMEOUT, checked, until};
 
 /// The server closes the connection in the middle of the request.

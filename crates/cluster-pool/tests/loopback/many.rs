@@ -4,8 +4,11 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::{Channel, LinkClass, Message, Outcome, Overflow, PeerConfig, PoolConfig, Router, request_fn};
-use cluster_testkit::{TestCluster, TestNode, Wire};
+use cluster_pool::peer::Overflow;
+use cluster_pool::{Channel, Message, Outcome, PeerConfig, PoolConfig, Router, request_fn};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::LinkClass;
 use cluster_types::NodeId;
 use outside_tools::stage::{TIMEOUT, checked, nodes_or, until};
 use tokio::task::JoinSet;

@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::peer::NotSent;
+use cluster_pool::peer::{NotSent, Overflow};
 use cluster_pool::{
-    Channel, CloseCode, Context, LinkClass, Message, Outcome, Overflow, PeerConfig, PoolConfig, Received, Router,
-    message_fn, request_fn,
+    Channel, Context, Message, Outcome, PeerConfig, PoolConfig, Received, Router, message_fn, request_fn,
 };
 use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::{CloseCode, LinkClass};
 use outside_tools::stage::{TIMEOUT, checked, until};
 use tokio::task::JoinSet;
 

@@ -2,9 +2,9 @@
 
 use std::io::{self, SeekFrom};
 
-use cluster_manager::pool::encoding::Checksum;
+use cluster_manager::pool::internal::encoding::Checksum;
 use cluster_manager::pool::link::LinkStream;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use futures_util::future::BoxFuture;
 use openraft::alias::{SnapshotMetaOf, VoteOf};
 use openraft::async_runtime::WatchReceiver;

@@ -1,7 +1,7 @@
 //! A group knows its members by name, and a client's certificate may have the same name.
 
-use cluster_manager::pool::identity::Validity;
-use cluster_manager::pool::{Identity, Role};
+use cluster_manager::pool::Role;
+use cluster_manager::pool::identity::{Identity, Validity};
 use cluster_manager::{Cluster, ConnectionConfig, ConnectionManager, Headers};
 use cluster_raft::RaftBuilder;
 use cluster_raft::openraft::Vote;

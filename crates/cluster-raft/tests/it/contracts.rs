@@ -5,8 +5,9 @@ use std::io::{Cursor, Read, Seek};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::pool::CloseCode;
-use cluster_manager::{Context, HandlerError, LinkStream, request_fn, stream_fn};
+use cluster_manager::pool::link::LinkStream;
+use cluster_manager::pool::transport::CloseCode;
+use cluster_manager::{Context, HandlerError, request_fn, stream_fn};
 use cluster_raft::openraft::alias::VoteOf;
 use cluster_raft::openraft::errors::StreamingError;
 use cluster_raft::openraft::network::RPCOption;

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster_manager::Cluster;
-use cluster_testkit::net::Bandwidth;
-use cluster_testkit::{Act, LinkModel, SimNode, Simulation};
+use cluster_testkit::net::{Bandwidth, LinkModel};
+use cluster_testkit::{Act, SimNode, Simulation};
 use outside_tools::sized;
 use raft_kv::Failure;
 use raft_kv::node::Replica;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use cluster_manager::NodeId;
+use cluster_manager::membership::PlacementId;
 use cluster_manager::types::Seed;
-use cluster_manager::{NodeId, PlacementId};
 use serde::{Deserialize, Serialize};
 
 use super::id::{DiskId, LayoutId};

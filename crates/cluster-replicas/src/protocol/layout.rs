@@ -3,6 +3,7 @@
 use std::fmt;
 
 use cluster_manager::Placement;
+use cluster_manager::internal::PlacementInternals;
 use cluster_sites::planted;
 use serde::{Deserialize, Serialize};
 

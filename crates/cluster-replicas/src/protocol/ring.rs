@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_manager::{NodeId, Placement, PlacementId};
+use cluster_manager::internal::PlacementInternals;
+use cluster_manager::membership::PlacementId;
+use cluster_manager::{NodeId, Placement};
 use cluster_sites::planted;
 use serde::{Deserialize, Serialize, Serializer};
 

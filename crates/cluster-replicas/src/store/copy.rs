@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_manager::pool::display_chain;
+use cluster_manager::internal::PlacementInternals;
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_manager::{NodeId, Placement, Request, TypedRequest};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_manager::Placement;
+use cluster_manager::internal::PlacementInternals;
 use tokio::time::sleep;
 
 use super::Handoff;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use cluster_manager::{NodeId, Storage};
+use cluster_manager::NodeId;
+use cluster_manager::host::Storage;
 use tokio::time::{Instant, sleep};
 
 use crate::error::StoreError;

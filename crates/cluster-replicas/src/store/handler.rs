@@ -7,8 +7,9 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_manager::pool::typed::answer_with;
-use cluster_manager::{Context, HandlerError, RequestHandler, TypedRequest};
+use cluster_manager::pool::internal::answer_with;
+use cluster_manager::pool::router::RequestHandler;
+use cluster_manager::{Context, HandlerError, TypedRequest};
 
 use super::state::State;
 use crate::protocol::fence::{Fence, HEADER, Refusal};

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster_manager::layers::STORE_KEY;
-use cluster_manager::pool::display_chain;
-use cluster_manager::types::sync::{Mutex, RwLock};
-use cluster_manager::{Cluster, Keys, ProblemKind, ProblemSlot, Severity};
+use cluster_manager::health::{ProblemKind, ProblemSlot, Severity};
+use cluster_manager::internal::layers::STORE_KEY;
+use cluster_manager::internal::{ClusterInternals, set_private};
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::types::internal::sync::{Mutex, RwLock};
+use cluster_manager::{Cluster, Keys};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -93,7 +95,7 @@ impl State {
                     tracing::warn!(problem = %ProblemKind::LAYOUT_STALLED, "{text}");
                 }
                 // The application's errors may quote its keys.
-                problem.set_private(Severity::Warning, text);
+                set_private(problem, Severity::Warning, text);
             }
         }
         self.announce();

@@ -11,10 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::types::Rng;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use cluster_manager::{ConnectionConfig, NodeId, follow_members};
 use cluster_replicas::{Change, DiskId, FirstLayout, Handoff, Layout, NewStore, Phase, Replicas, Ring, Store};
-use cluster_testkit::{Act, LinkModel, Nemesis, SimClient, SimNode, Simulation};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{Act, Nemesis, SimClient, SimNode, Simulation};
 use outside_tools::sized;
 use tokio::time::sleep;
 

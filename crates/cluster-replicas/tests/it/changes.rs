@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_manager::ProblemKind;
+use cluster_manager::health::ProblemKind;
+use cluster_manager::internal::ClusterInternals;
 use cluster_replicas::{Change, ChangeError, Handoff, HandoffError, LAYOUT_FILE, Phase, Replicas};
 use futures_util::FutureExt;
 use tokio::sync::Semaphore;

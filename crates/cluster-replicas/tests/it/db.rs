@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster_manager::types::Seed;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use cluster_manager::{Channel, Cluster, TypedRequest};
 use cluster_replicas::{Handoff, HandoffError, ReplicaError, Replicas, Store, StoreError};
 use cluster_testkit::DiskFile;

@@ -6,9 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{
-    Cluster, ClusterBuilder, ConnectionConfig, ConnectionManager, NodeId, ProblemKind, follow_members,
-};
+use cluster_manager::health::ProblemKind;
+use cluster_manager::{Cluster, ClusterBuilder, ConnectionConfig, ConnectionManager, NodeId, follow_members};
 use cluster_replicas::{Change, FirstLayout, Layout, Phase, Replicas};
 use cluster_testkit::TestNet;
 use futures_util::future::join_all;

@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use cluster_manager::layers::{LayerError, LayerRequest, Layers};
-use cluster_manager::{Channel, Encoding, ProblemKind, Request, TypedRequest};
+use cluster_manager::health::ProblemKind;
+use cluster_manager::internal::ClusterInternals;
+use cluster_manager::internal::layers::{LayerError, LayerRequest, Layers};
+use cluster_manager::{Channel, Encoding, Request, TypedRequest};
 use cluster_replicas::{Change, ChangeError, FirstLayout, LAYOUT_FILE, Layout, Replicas, StoreError};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

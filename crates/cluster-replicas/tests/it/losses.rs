@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_manager::{Cluster, ProblemKind, Profile, Token, TokenSource, Tokens};
+use cluster_manager::health::ProblemKind;
+use cluster_manager::pool::identity::Tokens;
+use cluster_manager::{Cluster, Profile, Token, TokenSource};
 use cluster_replicas::{Change, FirstLayout, ReplicaError, Replicas};
 use futures_util::future::join_all;
 use outside_tools::wait;
@@ -147,7 +149,7 @@ async fn the_ring_stays_as_declared_through_a_forget_and_a_rolling_restart() {
     let without_e = fleet.change("a", Change::new().removing(id("e"))).await;
     fleet.net.isolate("d");
     until("d has failed", async || fleet.nodes["a"].live_members().len() == 3).await;
-    fleet.nodes["a"].forget(&id("e")).await.unwrap();
+    fleet.nodes["a"].membership().forget(&id("e")).await.unwrap();
     for name in ["a", "b", "c"] {
         fleet.kill(name);
         fleet.start(name).await;
@@ -160,7 +162,7 @@ async fn the_ring_stays_as_declared_through_a_forget_and_a_rolling_restart() {
     // Nor does forgetting remove a store.
     fleet.kill("d");
     fleet.connected().await;
-    fleet.nodes["a"].forget(&id("d")).await.unwrap();
+    fleet.nodes["a"].membership().forget(&id("d")).await.unwrap();
     assert_eq!(fleet.settled().await, without_e);
 }
 
@@ -181,9 +183,13 @@ async fn the_ring_stays_as_declared_while_the_token_is_rotated_beside_a_dead_sto
         let cluster = builder.state(directory.path().join("state.json")).start().await.unwrap();
         db.serve(&cluster, directory.path()).await.unwrap();
         if !nodes.is_empty() {
-            wait::bounded(TIMEOUT, "the join", cluster.join_retrying(nodes.values().map(Cluster::local_addr)))
-                .await
-                .unwrap();
+            wait::bounded(
+                TIMEOUT,
+                "the join",
+                cluster.membership().join_retrying(nodes.values().map(Cluster::local_addr)),
+            )
+            .await
+            .unwrap();
         }
         cluster
     };

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::pool::CloseCode;
-use cluster_manager::types::sync::Mutex;
-use cluster_manager::{MessageError, NodeId, PeerError};
+use cluster_manager::failure::internal::Doubling;
+use cluster_manager::pool::peer::PeerError;
+use cluster_manager::pool::transport::CloseCode;
+use cluster_manager::types::internal::sync::Mutex;
+use cluster_manager::{MessageError, NodeId};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::time::sleep;

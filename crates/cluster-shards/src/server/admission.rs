@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster_manager::HandlerError;
-use cluster_manager::pool::limiter::{Limiter, Permit};
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::pool::internal::limiter::{Limiter, Permit};
+use cluster_manager::types::internal::sync::Mutex;
 use cluster_sites::planted;
 use tokio::time::Instant;
 

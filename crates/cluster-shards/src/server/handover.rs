@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::shards::Access;
-use cluster_manager::{LinkStream, NodeId, StreamOptions};
+use cluster_manager::failure::internal::Doubling;
+use cluster_manager::internal::shards::Access;
+use cluster_manager::pool::link::LinkStream;
+use cluster_manager::{NodeId, StreamOptions};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster_manager::pool::limiter::Permit;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::pool::internal::ContextInternals;
+use cluster_manager::pool::internal::limiter::Permit;
+use cluster_manager::types::internal::sync::Mutex;
 use cluster_manager::{Context, HandlerError, TypedRequest};
 use cluster_sites::planted;
 use futures_util::FutureExt as _;

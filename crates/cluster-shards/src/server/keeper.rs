@@ -4,10 +4,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::shards::ShardHost;
+use cluster_manager::failure::internal::Doubling;
+use cluster_manager::internal::shards::ShardHost;
+use cluster_manager::leaders::StopReason;
 use cluster_manager::types::Seed;
-use cluster_manager::{HandlerError, LeadError, NodeId, StopReason, Term};
+use cluster_manager::{HandlerError, LeadError, NodeId, Term};
 use cluster_sites::planted;
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, sleep_until, timeout};

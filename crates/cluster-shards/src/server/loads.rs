@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_manager::shards::{Announcement, Arbiter, Succession};
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::internal::shards::{Announcement, Arbiter, Succession};
+use cluster_manager::types::internal::sync::Mutex;
 use cluster_manager::{Context, NodeId};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};

@@ -1,11 +1,11 @@
 //! Wrong settings and failing services give a clear error, and other shards go on.
 
-use cluster_manager::shards::hash;
+use cluster_manager::internal::shards::hash;
 use cluster_manager::{
     Cluster, ClusterConfig, Fate, HandlerError, Headers, Profile, StreamOptions, TypedRequest as _, stream_fn,
 };
 use cluster_shards::{Service, Shard, ShardError, Shards};
-use cluster_testkit::world::name_of;
+use cluster_testkit::internal::name_of;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::fleet::{Ask, COUNT, Fleet, P, S};

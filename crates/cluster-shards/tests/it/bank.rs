@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cluster_manager::{Channel, ClusterConfig, Fate, HandlerError, Health, Roster, ShutdownReport, TypedRequest};
+use cluster_manager::health::Health;
+use cluster_manager::shutdown::ShutdownReport;
+use cluster_manager::{Channel, ClusterConfig, Fate, HandlerError, Roster, TypedRequest};
 use cluster_shards::{Service, Shard, ShardError, Shards};
-use cluster_testkit::world::name_of;
+use cluster_testkit::internal::name_of;
 use cluster_testkit::{SimStore, StackConfig, StackWorld};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::sync::OnceLock;
 
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_manager::{Channel, ConnectionConfig, Retry, TypedRequest};
 use cluster_shards::Shards;
 use cluster_testkit::Simulation;

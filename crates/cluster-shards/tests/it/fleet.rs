@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_manager::{Channel, ClusterConfig, HandlerError, Health, Roster, TypedRequest};
+use cluster_manager::health::Health;
+use cluster_manager::{Channel, ClusterConfig, HandlerError, Roster, TypedRequest};
 use cluster_shards::{Service, Shard, ShardError, Shards};
-use cluster_testkit::world::name_of;
+use cluster_testkit::internal::name_of;
 use cluster_testkit::{StackConfig, StackWorld};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Draining a member, and what health tells an operator.
 
-use cluster_manager::ProblemKind;
+use cluster_manager::health::ProblemKind;
 
 use crate::fleet::{Ask, COUNT, Fleet, P, S};
 
@@ -19,8 +19,8 @@ fn a_drain_and_its_end_keep_all_state_and_draining_everyone_stops_nothing() {
         for key in fleet.keys() {
             assert_eq!(fleet.ask(&key, Ask::Count, S).unwrap(), 2 * round - 1);
         }
-        fleet.world.cluster(3).set_drained(drained[0]);
-        fleet.world.cluster(4).set_drained(drained[1]);
+        fleet.world.cluster(3).this_node().set_drained(drained[0]);
+        fleet.world.cluster(4).this_node().set_drained(drained[1]);
         fleet.world.run_for(2 * P);
         assert_eq!(shares(&mut fleet), expected);
         assert!(fleet.health_at(3).is_ready());
@@ -33,7 +33,7 @@ fn a_drain_and_its_end_keep_all_state_and_draining_everyone_stops_nothing() {
 #[test]
 fn a_drained_member_gets_the_state_of_the_last_other_server() {
     let mut fleet = Fleet::new(2, false);
-    fleet.world.cluster(3).set_drained(true);
+    fleet.world.cluster(3).this_node().set_drained(true);
     fleet.world.run_for(2 * P);
     assert_eq!(fleet.ask("k", Ask::Count, S).unwrap(), 1);
     let last = fleet.world.cluster(4).clone();
@@ -47,7 +47,7 @@ fn a_server_with_another_number_of_shards_relieves_nobody() {
     assert_eq!(fleet.ask("k", Ask::Count, S).unwrap(), 1);
     fleet.start(4, 2 * COUNT);
     fleet.world.run_for(S);
-    fleet.world.cluster(3).set_drained(true);
+    fleet.world.cluster(3).this_node().set_drained(true);
     fleet.world.run_for(3 * P);
     assert_eq!(fleet.ask("k", Ask::Count, S).unwrap(), 2);
 }

@@ -97,11 +97,11 @@ fn a_newcomer_gets_no_shards_while_it_says_that_it_is_unhealthy() {
     let mut bank = Bank::new(32, 10 * MS, 8).open(1);
     bank.world.start(4, &[0]);
     let cluster = bank.world.cluster(4).clone();
-    bank.world.block_on(cluster.set_healthy(false));
+    bank.world.block_on(cluster.this_node().set_healthy(false));
     bank.serve(4);
     bank.world.run_for(P);
     assert_eq!(bank.shards_at(4), [0; 0]);
-    bank.world.block_on(cluster.set_healthy(true));
+    bank.world.block_on(cluster.this_node().set_healthy(true));
     bank.world.run_for(S);
     assert!(bank.health(4).is_ready() && !bank.shards_at(4).is_empty());
 }

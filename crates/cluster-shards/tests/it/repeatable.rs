@@ -83,8 +83,8 @@ fn the_groups_of_a_drained_member_move_in_the_same_order_in_each_run() {
         });
         fleet.world.run_for(P);
         for round in 0..DRAINS {
-            fleet.world.cluster(3).set_drained(round % 2 == 0);
-            fleet.world.cluster(4).set_drained(round % 2 == 1);
+            fleet.world.cluster(3).this_node().set_drained(round % 2 == 0);
+            fleet.world.cluster(4).this_node().set_drained(round % 2 == 1);
             fleet.world.run_for(P);
         }
         order.lock().unwrap().clone()

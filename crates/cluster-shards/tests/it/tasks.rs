@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_manager::{Channel, HandlerError, StopReason, TypedRequest};
+use cluster_manager::leaders::StopReason;
+use cluster_manager::{Channel, HandlerError, TypedRequest};
 use cluster_shards::{Service, Shard, ShardError, Shards};
 use serde::{Deserialize, Serialize};
 

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_manager::Storage;
+use cluster_manager::host::Storage;
 use cluster_types::Seed;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use crate::reachable;
 use crate::scenario::DiskFault;

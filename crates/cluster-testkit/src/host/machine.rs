@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cluster_manager::pool::quic::UnixTime;
-use cluster_manager::{
-    Cluster, ClusterBuilder, ClusterConfig, Credentials, Delivery, Host, Instant, Profile, Resolver, StartError,
-};
+use cluster_manager::internal::{BuilderInternals, ConfigInternals};
+use cluster_manager::pool::transport::UnixTime;
+use cluster_manager::{Cluster, ClusterBuilder, ClusterConfig, Credentials, Delivery, Host, Profile, StartError};
+use cluster_pool::resolver::Resolver;
 use cluster_pool::{QuicTransport, Transport};
-use cluster_types::Seed;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
+use cluster_types::{Instant, Seed};
 use tokio::time::Instant as Moment;
 
 use super::disk::{STATE_FILE, SimDisk};
@@ -20,12 +20,12 @@ use super::gate::Gate;
 use super::signal::Signal;
 use super::tap::{Packets, Tap};
 use super::{Lives, SimWallClock, Values};
-use crate::Trace;
 use crate::later::LaterTransport;
 use crate::naming::Reported;
 use crate::net::SimNet;
 use crate::panics::ProblemLog;
 use crate::subscriber::Subscriber;
+use crate::trace::Trace;
 
 /// One process, both before and after it has started its node. Cheap to clone; all clones are the same process.
 #[derive(Clone)]
@@ -139,7 +139,7 @@ impl Machine {
             storage: Arc::new(self.disk.clone()),
             seed: self.seed.draw(0),
         };
-        let builder = builder.for_trials().without_rejoining().configure(|config| config.votes_without_state = true);
+        let builder = builder.for_trials().without_rejoining().configure(|config| config.vote_without_state());
         let cluster = builder.start_on(host)?;
         self.lives.lock().push(cluster.life());
         let subscriber = self.observe(&cluster);

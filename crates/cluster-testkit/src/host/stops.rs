@@ -1,7 +1,7 @@
 //! Counts the stops of a process, to compare them with the gaps that its node reports.
 
-use cluster_failure::gap::GAP_MIN;
-use cluster_manager::engine::{HEARTBEAT, HEARTBEAT_AT_REST};
+use cluster_failure::internal::GAP_MIN;
+use cluster_manager::internal::engine::{HEARTBEAT, HEARTBEAT_AT_REST};
 use std::time::Duration;
 
 /// How often the loop of a process was held up: the certain and the possible number of times.

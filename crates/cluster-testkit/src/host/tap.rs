@@ -10,15 +10,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_pool::identity::{CertificateStanding, Fingerprint, Identity, Role};
+use cluster_pool::identity::{CertificateStanding, Fingerprint, Identity, ReloadError, Revocations, Role};
 use cluster_pool::transport::{
-    BiStream, ConnectError, Incoming, PathStats, RecvHalf, SendHalf, Silence, TransportDrops, Way,
+    BiStream, CloseCode, ConnectError, Connection, ConnectionError, Incoming, LinkClass, PathStats, RecvHalf, SendHalf,
+    Silence, TransportDrops, Way,
 };
-use cluster_pool::{
-    CloseCode, Connection, ConnectionError, Credentials, LinkClass, ReloadError, Revocations, Spawner, Transport,
-};
-use cluster_types::envelope::{HEADER_LEN, parse_header};
-use cluster_types::sync::Mutex;
+use cluster_pool::{Credentials, Spawner, Transport};
+use cluster_types::internal::envelope::{HEADER_LEN, parse_header};
+use cluster_types::internal::sync::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::Instant as Moment;
 

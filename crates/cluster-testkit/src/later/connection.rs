@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_pool::ReloadError;
-use cluster_pool::identity::{Fingerprint, Identity};
-use cluster_pool::transport::{BiStream, ConnectError, Incoming, RecvHalf, SendHalf};
-use cluster_pool::{CloseCode, Connection, ConnectionError, Credentials, LinkClass, Revocations, Transport};
-use cluster_types::envelope::{Envelope, VERSION};
+use cluster_pool::identity::{Fingerprint, Identity, ReloadError, Revocations};
+use cluster_pool::transport::{
+    BiStream, CloseCode, ConnectError, Connection, ConnectionError, Incoming, LinkClass, RecvHalf, SendHalf,
+};
+use cluster_pool::{Credentials, Transport};
+use cluster_types::Envelope;
+use cluster_types::internal::envelope::VERSION;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::{FIELD, KIND, datagram, frame, frame_len, unknown_datagram};
@@ -22,12 +24,12 @@ use super::{FIELD, KIND, datagram, frame, frame_len, unknown_datagram};
 /// Sends what a node of a later version would send. Received data stays unchanged, because a later version understands
 /// this one.
 #[derive(Debug)]
-pub struct LaterTransport(Arc<dyn Transport>);
+pub(crate) struct LaterTransport(Arc<dyn Transport>);
 
 impl LaterTransport {
     /// Wraps another transport.
     #[must_use]
-    pub fn new(under: Arc<dyn Transport>) -> Self {
+    pub(crate) fn new(under: Arc<dyn Transport>) -> Self {
         Self(under)
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_lifeline::Keys;
-use cluster_manager::{LifelineEnded, Lifelines};
+use cluster_manager::host::{LifelineEnded, Lifelines};
 
 use super::{Net, SimNet};
 

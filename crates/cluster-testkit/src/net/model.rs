@@ -46,7 +46,8 @@ pub struct Bandwidth {
 /// The properties of a path. Shares are shares of packets, from 0 to 1.
 ///
 /// ```
-/// use cluster_testkit::{LinkModel, StackConfig, StackWorld};
+/// use cluster_testkit::net::LinkModel;
+/// use cluster_testkit::{StackConfig, StackWorld};
 /// use std::time::Duration;
 ///
 /// let link = LinkModel { duplicate: 0.01, ..LinkModel::wan() };

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Buf, Bytes};
-use cluster_pool::quic::{CarrierNetwork, CarrierSocket};
+use cluster_pool::transport::internal::{CarrierNetwork, CarrierSocket, QuicInternals};
 use cluster_pool::{QuicTransport, Transport};
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 

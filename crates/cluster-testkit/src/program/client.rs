@@ -5,24 +5,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, SystemTime};
 
+use cluster_manager::Credentials;
+use cluster_manager::host::WallClock;
 use cluster_manager::pool::client::ClientHost;
-use cluster_manager::{Credentials, WallClock};
-use cluster_pool::{
-    ClientError, ConnectionConfig, ConnectionManager, NodeSecret, QuicConfig, QuicTransport, Resolver, Spawner,
-};
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
+use cluster_pool::client::ClientError;
+use cluster_pool::identity::NodeSecret;
+use cluster_pool::resolver::Resolver;
+use cluster_pool::{ConnectionConfig, ConnectionManager, QuicConfig, QuicTransport, Spawner};
+use cluster_types::{Rng, Seed};
 use tokio::time::Instant;
 
 use super::node::shared;
 use super::system::Ending;
-use crate::Trace;
 use crate::host::gate::Gate;
 use crate::host::machine::quic_seed;
 use crate::host::{SimWallClock, Values};
 use crate::naming::addr_of;
 use crate::net::SimNet;
 use crate::program::successes::Successes;
+use crate::trace::Trace;
 
 /// Clients' machines are numbered from here. There are always fewer nodes than this.
 pub(crate) const CLIENTS_FROM: usize = 200_000;

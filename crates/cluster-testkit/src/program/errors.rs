@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::Trace;
 use crate::host::owner::Owner;
+use crate::trace::Trace;
 
 /// What went wrong in a program, and when.
 #[derive(Debug, Clone)]

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
-use cluster_manager::{Cluster, ClusterBuilder, JoinError, JoinSeed, NodeId, StartError, WallClock};
+use cluster_manager::host::WallClock;
+use cluster_manager::{Cluster, ClusterBuilder, JoinError, JoinSeed, NodeId, StartError};
 use cluster_pool::Spawner;
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
+use cluster_types::{Rng, Seed};
 
 use crate::host::Values;
 use crate::host::disk::Disk;
@@ -104,9 +104,9 @@ impl SimNode {
     pub async fn start(&self, builder: ClusterBuilder) -> Result<Cluster, BootError> {
         let cluster = self.start_alone(builder)?;
         let mut seeds = self.seeds.clone();
-        seeds.extend(cluster.remembered());
+        seeds.extend(cluster.membership().remembered());
         if !seeds.is_empty() {
-            cluster.join_retrying(seeds).await?;
+            cluster.membership().join_retrying(seeds).await?;
         }
         Ok(cluster)
     }

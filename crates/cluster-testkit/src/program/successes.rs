@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::host::Values;

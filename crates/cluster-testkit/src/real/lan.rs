@@ -13,7 +13,7 @@ use std::net::Ipv4Addr;
 use std::process::Command;
 
 /// If set, the test runs in namespaces of its own.
-pub const NETWORKS_VARIABLE: &str = "INTEGRATION_NETWORKS";
+pub(crate) const NETWORKS_VARIABLE: &str = "INTEGRATION_NETWORKS";
 
 /// If set, no place receives UDP packets, as behind a strict firewall.
 pub const NO_UDP_VARIABLE: &str = "INTEGRATION_NO_UDP";
@@ -50,7 +50,10 @@ impl Lan {
     #[must_use]
     pub fn new(size: usize) -> Self {
         let allowed = std::env::var_os(NETWORKS_VARIABLE).is_some();
-        assert!(allowed, "this test changes networks: see cluster_testkit::lan for how to run it safely");
+        assert!(
+            allowed,
+            "this test changes networks: see crates/cluster-testkit/src/real/lan.rs for how to run it safely"
+        );
         // Removes what an earlier test in the same process left behind.
         run("mount -t tmpfs none /run");
         run("mkdir -p /run/netns");

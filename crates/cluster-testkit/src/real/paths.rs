@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use cluster_pool::{Credentials, QuicConfig, QuicTransport, display_chain};
+use cluster_pool::identity::internal::display_chain;
+use cluster_pool::{Credentials, QuicConfig, QuicTransport};
 use cluster_types::Seed;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Runtime, TokioRuntime, UdpPoller};
 use tokio::time::Instant;
@@ -207,7 +208,7 @@ impl Inner {
 
     /// Lets the path decide what happens to a packet, and when.
     #[expect(clippy::disallowed_methods, reason = "what is on its way is nobody's, and ends when it has arrived")]
-    fn deliver(&mut self, model: &crate::LinkModel, (from, to): (usize, usize), packet: Packet) {
+    fn deliver(&mut self, model: &crate::net::LinkModel, (from, to): (usize, usize), packet: Packet) {
         let now = self.origin.map_or(Duration::ZERO, |origin| origin.elapsed());
         let state = self.states.entry((from, to)).or_insert_with(|| PathState::new(Seed::new(0), from, to));
         for delivery in model.deliver(state, now, packet.bytes.len()) {
@@ -282,8 +283,7 @@ impl AsyncUdpSocket for FaultySocket {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::LinkModel;
-    use crate::net::Latency;
+    use crate::net::{Latency, LinkModel};
 
     const LATER: Duration = Duration::from_millis(30);
 

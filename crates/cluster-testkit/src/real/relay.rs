@@ -8,14 +8,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 /// A flow without packets for this long is forgotten, and its next packet starts a new flow. This is the UDP timeout of
 /// Linux's connection tracking.
-pub const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
+pub(crate) const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
 /// A buffer size that fits every packet.
 const PACKET: usize = 65_536;
@@ -24,7 +24,7 @@ const PACKET: usize = 65_536;
 ///
 /// ```
 /// use cluster_manager::Cluster;
-/// use cluster_testkit::Relay;
+/// use cluster_testkit::internal::Relay;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_manager::{ClusterConfig, Profile};
-use cluster_pool::Overflow;
+use cluster_pool::peer::Overflow;
 use serde::{Deserialize, Serialize};
 
 /// Limits for every node of a scenario. Unset limits keep their normal values.

@@ -13,7 +13,6 @@ const VERSION: u32 = 1;
 /// A schedule with the level and seed it ran with. Unlike a bare seed, it can still be replayed after the code that
 /// drew it has changed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Saved {
     version: u32,
     /// How much of the real system ran.

@@ -10,8 +10,7 @@ mod families;
 use std::ops::Range;
 use std::time::Duration;
 
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
+use cluster_types::{Rng, Seed};
 
 use super::{Act, Scenario};
 use crate::net::LinkModel;

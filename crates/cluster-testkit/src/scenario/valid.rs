@@ -83,7 +83,7 @@ impl Scenario {
                 return failed(format!("node {holder} has that address: move it first"));
             }
             if let Act::Saturate { count, bytes, .. } = step.act
-                && (count > LOAD_COUNT_MAX || bytes > cluster_pool::MESSAGE_LEN_MAX)
+                && (count > LOAD_COUNT_MAX || bytes > cluster_pool::router::MESSAGE_LEN_MAX)
             {
                 return failed(format!("a load has at most {LOAD_COUNT_MAX} items of at most 64 MiB"));
             }

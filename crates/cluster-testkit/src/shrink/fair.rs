@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::Act;
 use crate::net::LinkModel;
-use crate::scenario::Effect;
-use crate::{Act, Scenario};
+use crate::scenario::{Effect, Scenario};
 
 /// The quiet time at the end is never shortened below this.
 const QUIET_MIN_MS: u64 = 30_000;

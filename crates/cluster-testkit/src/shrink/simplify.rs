@@ -1,7 +1,8 @@
 //! Changes that simplify a schedule without removing any act: no traffic, ordinary paths, less time, smaller amounts.
 
+use crate::Act;
 use crate::net::LinkModel;
-use crate::{Act, Scenario};
+use crate::scenario::Scenario;
 
 /// A shorter gap between two acts is not shortened further.
 const GAP_MIN_MS: u64 = 2_000;

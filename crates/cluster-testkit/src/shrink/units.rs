@@ -1,7 +1,7 @@
 //! Which steps of a schedule belong together, and what the schedule becomes without one of its nodes.
 
-use crate::scenario::{Effect, Step};
-use crate::{Act, Scenario};
+use crate::Act;
+use crate::scenario::{Effect, Scenario, Step};
 
 /// The indices of steps that belong together, in order.
 pub(super) type Unit = Vec<usize>;

@@ -5,28 +5,22 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Set to a number, runs only that seed; set to `A..B`, runs those seeds (without `B`).
-#[doc(hidden)]
 pub const SEED_VARIABLE: &str = "SIMULATION_SEED";
 
 /// Set to the path of a bundle or of its schedule, replays that schedule with the simulation's own systems.
-#[doc(hidden)]
-pub const SCHEDULE_VARIABLE: &str = "SIMULATION_SCHEDULE";
+pub(crate) const SCHEDULE_VARIABLE: &str = "SIMULATION_SCHEDULE";
 
 /// Set to `1`, runs each seed twice and requires equal traces.
-#[doc(hidden)]
-pub const VERIFY_VARIABLE: &str = "SIMULATION_VERIFY";
+pub(crate) const VERIFY_VARIABLE: &str = "SIMULATION_VERIFY";
 
 /// How many seeds run in parallel. Default: the number of cores.
-#[doc(hidden)]
-pub const JOBS_VARIABLE: &str = "SIMULATION_JOBS";
+pub(crate) const JOBS_VARIABLE: &str = "SIMULATION_JOBS";
 
 /// For how many seconds a failure is shrunk. `0` disables shrinking. Default: 30.
-#[doc(hidden)]
-pub const SHRINK_VARIABLE: &str = "SIMULATION_SHRINK";
+pub(crate) const SHRINK_VARIABLE: &str = "SIMULATION_SHRINK";
 
 /// Where failures are saved. Default: `target/simulation`.
-#[doc(hidden)]
-pub const DIR_VARIABLE: &str = "SIMULATION_DIR";
+pub(crate) const DIR_VARIABLE: &str = "SIMULATION_DIR";
 
 /// More than one machine can run in a night.
 const SEEDS_MAX: u64 = 10_000_000;

@@ -7,7 +7,7 @@ mod spans;
 use std::fmt::{self, Write as _};
 use std::thread::{self, ThreadId};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tracing::field::{Field, Visit};
@@ -15,8 +15,8 @@ use tracing::subscriber::{DefaultGuard, Interest, NoSubscriber};
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber, span};
 use tracing_core::span::Current;
 
-use crate::Trace;
 use crate::host::owner::Owner;
+use crate::trace::Trace;
 use crate::world::stack::StackWorld;
 use spans::Spans;
 

@@ -12,18 +12,17 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
+use cluster_types::{Rng, Seed};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::SimNode;
-use crate::Trace;
 use crate::host::Values;
 use crate::program::node::{Live, shared};
 use crate::program::system::Ending;
 use crate::scenario::Act;
+use crate::trace::Trace;
 use crate::world::stack::StackWorld;
 
 /// An act that a nemesis requests, and the channel for the result.

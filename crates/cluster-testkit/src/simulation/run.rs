@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster_sites::internal::inheriting_bug;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use super::environment::Environment;
 use super::failure::{Failure, LIVELOCKED};

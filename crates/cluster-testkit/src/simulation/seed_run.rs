@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_manager::ClusterConfig;
+use cluster_manager::internal::ClusterInternals;
 use cluster_types::Seed;
 
 use super::logs::Capture;

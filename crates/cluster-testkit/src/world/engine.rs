@@ -12,7 +12,7 @@ mod event_queue;
 mod exchange;
 mod forgery;
 mod kernel;
-mod leases;
+pub(crate) mod leases;
 mod liar;
 mod links;
 mod node;
@@ -32,7 +32,6 @@ use std::time::Duration;
 
 use cluster_failure::{LifelineEnd, PortProbe};
 use cluster_gossip::{PeerInfo, SwimConfig};
-use cluster_manager::Engine;
 use cluster_types::{Claim, Incarnation, Instant, Life, Member, NodeId, Seed, State};
 
 use crate::net::LinkModel;
@@ -368,13 +367,6 @@ impl EngineWorld {
             unpublished.map(|member| format!("the core holds {member:?}, the registry does not")).collect();
         let all = unpublished.into_iter().chain(subscriber.differs_from(&table));
         all.map(|what| format!("node {i}: {what}")).collect()
-    }
-
-    /// The engine of node `i`.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn engine(&self, i: usize) -> &Engine {
-        &self.nodes[i].engine
     }
 
     /// Whether node `i` was told that its name belongs to another node.

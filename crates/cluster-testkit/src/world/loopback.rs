@@ -10,11 +10,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
+use cluster_manager::internal::BuilderInternals;
 use cluster_manager::pool::identity::Validity;
 use cluster_manager::pool::{QuicConfig, QuicTransport};
-use cluster_manager::{Authority, Cluster, Credentials, Delivery, Host, Instant, JoinSeed, Profile, State};
-use cluster_pool::display_chain;
-use cluster_types::sync::Mutex;
+use cluster_manager::{Authority, Cluster, Credentials, Delivery, Host, JoinSeed, Profile, State};
+use cluster_pool::identity::internal::display_chain;
+use cluster_types::Instant;
+use cluster_types::internal::sync::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant as Moment;
 
@@ -54,7 +56,9 @@ struct Machine {
 ///
 /// ```
 /// use cluster_manager::{Profile, State};
-/// use cluster_testkit::{Act, LoopbackWorld, World};
+/// use cluster_testkit::internal::LoopbackWorld;
+/// use cluster_testkit::world::World;
+/// use cluster_testkit::Act;
 /// use std::time::Duration;
 ///
 /// let mut world = LoopbackWorld::new(Profile::Local);
@@ -164,12 +168,12 @@ impl LoopbackWorld {
             }
         }));
         let node = cluster.clone();
-        let through: Vec<JoinSeed> = seeds.into_iter().chain(node.remembered()).collect();
+        let through: Vec<JoinSeed> = seeds.into_iter().chain(node.membership().remembered()).collect();
         // Ends with the node's runtime.
         drop(runtime.spawn(async move {
             if !through.is_empty() {
                 // Each failed round is reported as an event.
-                let _ = node.join_retrying(through).await;
+                let _ = node.membership().join_retrying(through).await;
             }
         }));
         machine.process = Some(Running { cluster, runtime, stopped: None });

@@ -1,9 +1,5 @@
 //! The stack world: complete nodes, with real quinn and rustls, over the simulated network, in virtual time (fidelity
 //! L1).
-//!
-//! Everything runs on one thread, in one tokio runtime with a paused clock. When every task waits, time jumps to the
-//! next timer, so an hour of a quiet cluster takes seconds. A node is the same as in production, from its handle down
-//! to its packets; only its socket, its clock and the spawner of its tasks are simulated.
 
 mod acts;
 mod as_world;
@@ -33,7 +29,7 @@ use cluster_manager::{Authority, ClusterConfig, Profile};
 use cluster_pool::Spawner;
 use cluster_sites::Storm;
 use cluster_types::Seed;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::runtime::Runtime;
 use tokio::time::Instant as Moment;
 
@@ -121,7 +117,11 @@ pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 /// A cluster of complete nodes in virtual time. It belongs to the thread that created it, which must not be in another
 /// runtime.
 ///
-/// A method that works on a process does nothing if there is none. [`World::act`](crate::World::act) then writes the
+/// Everything runs on one thread, in one tokio runtime with a paused clock. When every task waits, time jumps to the
+/// next timer, so an hour of a quiet cluster takes seconds. A node is the same as in production, from its handle down
+/// to its packets; only its socket, its clock and the spawner of its tasks are simulated.
+///
+/// A method that works on a process does nothing if there is none. [`World::act`](crate::world::World::act) then writes the
 /// reason to the trace.
 ///
 /// # Panics

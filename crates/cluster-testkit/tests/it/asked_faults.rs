@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cluster_testkit::scenario::{DiskFault, NameFault, PathFault, Saved};
-use cluster_testkit::{
-    Act, EngineWorld, Level, Scenario, SimNode, Simulation, StackConfig, StackWorld, World, WorldConfig, play,
-};
+use cluster_testkit::internal::{Saved, SimulationInternals};
+use cluster_testkit::scenario::{DiskFault, Level, NameFault, PathFault, Scenario};
+use cluster_testkit::world::World;
+use cluster_testkit::{Act, EngineWorld, SimNode, Simulation, StackConfig, StackWorld, WorldConfig, play};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 

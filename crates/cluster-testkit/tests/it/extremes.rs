@@ -5,10 +5,13 @@ use std::panic::catch_unwind;
 use std::time::Duration;
 
 use cluster_pool::{PoolConfig, Router};
-use cluster_testkit::net::{Bandwidth, Latency};
+use cluster_testkit::links::TestServer;
+use cluster_testkit::net::{Bandwidth, Latency, LinkModel};
+use cluster_testkit::scenario::{Level, Scenario};
+use cluster_testkit::storage::{StaleServer, StoreCosts, Volume};
+use cluster_testkit::world::Work;
 use cluster_testkit::{
-    Act, EngineWorld, Level, LinkModel, Scenario, SimStore, Simulation, StackConfig, StackWorld, StaleServer,
-    StoreCosts, StoreFault, TestCluster, TestServer, Volume, Wire, Work, WorldConfig, play,
+    Act, EngineWorld, SimStore, Simulation, StackConfig, StackWorld, StoreFault, TestCluster, Wire, WorldConfig, play,
 };
 
 const S: Duration = Duration::from_secs(1);

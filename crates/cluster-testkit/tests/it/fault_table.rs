@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cluster_manager::{Channel, Cluster, Host, Profile, Router, State, request_fn};
-use cluster_pool::{LinkClass, PeerConfig, PoolConfig, Transport};
-use cluster_testkit::net::{Latency, PathFault};
-use cluster_testkit::scenario::DiskFault;
-use cluster_testkit::{Act, KillableNode, LinkModel, Paths, SimNode, Simulation, TestCluster, TestNet, Wire};
-use cluster_types::sync::Mutex;
+use cluster_pool::transport::LinkClass;
+use cluster_pool::{PeerConfig, PoolConfig, Transport};
+use cluster_testkit::net::{Latency, LinkModel};
+use cluster_testkit::scenario::{DiskFault, PathFault};
+use cluster_testkit::{Act, KillableNode, Paths, SimNode, Simulation, TestCluster, TestNet, Wire};
+use cluster_types::internal::sync::Mutex;
 use outside_tools::wait::bounded;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -117,7 +118,7 @@ async fn compare_links(node: SimNode) -> Result<(), Error> {
             cluster.request(&node.names()[0], ECHO, "", S).await?;
         } else {
             node.sleep(S / 2).await;
-            let link = cluster.links(LinkClass::Data).pop().ok_or("there is no connection")?;
+            let link = cluster.links().of_class(LinkClass::Data).pop().ok_or("there is no connection")?;
             links.push((link.id(), link.remote_addr(), link.remote_fingerprint()));
         }
     }

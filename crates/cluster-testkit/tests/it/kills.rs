@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use cluster_pool::{LinkClass, PeerConfig, PoolConfig, Router, request_fn};
+use cluster_pool::transport::LinkClass;
+use cluster_pool::{PeerConfig, PoolConfig, Router, request_fn};
 use cluster_testkit::links::ECHO;
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 
 const S: Duration = Duration::from_secs(1);
 

@@ -3,9 +3,10 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use cluster_pool::{ConnectionConfig, ConnectionManager, PeerConfig, PoolConfig, Retry, Router, request_fn};
-use cluster_testkit::links::{ECHO, Script};
-use cluster_testkit::{TestCluster, TestNet, TestServer, Wire};
+use cluster_pool::client::Retry;
+use cluster_pool::{ConnectionConfig, ConnectionManager, PeerConfig, PoolConfig, Router, request_fn};
+use cluster_testkit::links::{ECHO, Script, TestServer};
+use cluster_testkit::{TestCluster, TestNet, Wire};
 use cluster_types::Life;
 use tokio::time::Instant;
 

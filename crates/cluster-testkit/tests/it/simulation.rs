@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cluster_manager::Channel;
-use cluster_testkit::simulation::Failure;
-use cluster_testkit::{Act, SimNode, Simulation};
+use cluster_testkit::{Act, Failure, SimNode, Simulation};
 use outside_tools::sized;
 
 const S: Duration = Duration::from_secs(1);

@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cluster_manager::{Cluster, State};
-use cluster_testkit::simulation::StopSignal;
-use cluster_testkit::{Act, SimNode, Simulation};
-use cluster_types::sync::Mutex;
+use cluster_testkit::{Act, SimNode, Simulation, StopSignal};
+use cluster_types::internal::sync::Mutex;
 use outside_tools::sized;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;

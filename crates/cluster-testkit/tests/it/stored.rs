@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cluster_testkit::scenario::Saved;
+use cluster_testkit::internal::Saved;
 use serde_json::Value;
 
 /// `kept` may have further fields.

@@ -25,7 +25,7 @@ async fn a_replaced_node_writes_nothing_to_its_successors_disk() {
         }
         drop(former);
         sleep(S).await;
-        assert_eq!(net.start("b", member).unwrap().remembered().len(), 2, "{end}");
+        assert_eq!(net.start("b", member).unwrap().membership().remembered().len(), 2, "{end}");
     }
 }
 
@@ -49,7 +49,7 @@ fn a_fault_of_a_machine_spares_the_node_that_has_taken_its_address() {
         let (successor, to) = (world.cluster(2).clone(), world.name(0).clone());
         let _link = world.block_on(successor.link(&to));
         world.run_for(S);
-        let links = world.cluster(0).links(cluster_pool::LinkClass::Data);
+        let links = world.cluster(0).links().of_class(cluster_pool::transport::LinkClass::Data);
         links.iter().any(|link| link.node() == successor.node() && link.remote_addr() == successor.local_addr())
     };
     let harmful = Vec::from_iter(faults.into_iter().filter(|(_, fault)| !is_spared(*fault)).map(|(name, _)| name));

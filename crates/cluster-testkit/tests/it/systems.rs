@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use cluster_manager::{Channel, Router, State};
 use cluster_pool::{ConnectionConfig, Context, request_fn};
-use cluster_testkit::simulation::Failure;
-use cluster_testkit::world::name_of;
-use cluster_testkit::{Act, SimNode, Simulation};
+use cluster_testkit::internal::name_of;
+use cluster_testkit::{Act, Failure, SimNode, Simulation};
 
 const S: Duration = Duration::from_secs(1);
 
@@ -303,7 +302,7 @@ fn an_error_of_a_system_that_was_told_to_stop_is_no_finding() {
             node.sleep(S).await;
             let cluster = node.start(node.builder()).await.map_err(|e| e.to_string())?;
             let Some(seed) = node.seeds().first().cloned() else { return Ok(()) };
-            cluster.join_retrying([seed]).await.map(drop).map_err(|e| e.to_string())
+            cluster.membership().join_retrying([seed]).await.map(drop).map_err(|e| e.to_string())
         })
         .at(Duration::from_millis(1_001), Act::Leave(2))
         .at(2 * S, Act::Leave(1))

@@ -29,7 +29,7 @@ async fn spawned_tasks_use_nodes_through_a_partition_a_kill_and_a_restart() {
     sleep(S / 10).await;
     assert_eq!(a.live_members().len(), 2, "its kernel has told");
     let c = net.start("c", |node| node.state("state")).unwrap();
-    assert_eq!(c.remembered().len(), 2);
+    assert_eq!(c.membership().remembered().len(), 2);
     sleep(10 * S).await;
     assert_eq!(a.live_members().len(), 3);
 }

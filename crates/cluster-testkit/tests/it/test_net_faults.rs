@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cluster_manager::{Channel, Cluster, ConnectionConfig, Message, Router, State, message_fn, request_fn};
-use cluster_testkit::net::{Group, Latency, PathFault};
-use cluster_testkit::{LinkModel, TestNet};
+use cluster_testkit::TestNet;
+use cluster_testkit::net::{Group, Latency, LinkModel};
+use cluster_testkit::scenario::PathFault;
 use tokio::time::{Instant, sleep, timeout};
 
 const S: Duration = Duration::from_secs(1);
@@ -124,7 +125,7 @@ async fn a_crash_is_known_at_once_and_a_silent_machine_after_the_failure_timeout
             assert!(known_within.contains(&began.elapsed()), "{:?}", began.elapsed());
             assert_eq!(a.member("c").unwrap().state, State::Failed);
             let c = member(&net, "c");
-            assert_eq!(c.remembered().len(), 2);
+            assert_eq!(c.membership().remembered().len(), 2);
             sleep(5 * S).await;
             assert!(answers(&a, &c).await);
             handles.push(c);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cluster_failure::ConfigError;
 use cluster_identity::NodeSecret;
-use cluster_identity::crypto::{hkdf, hmac};
+use cluster_identity::internal::{NodeSecretInternals, hkdf, hmac};
 use quinn::{ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt};
 use quinn_proto::congestion::{BbrConfig, ControllerFactory};
 

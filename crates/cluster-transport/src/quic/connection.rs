@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_identity::{CertificateStanding, Fingerprint, Identity, Role, Shown, TlsRole, encode_chain};
-use cluster_types::sync::Mutex;
+use cluster_identity::internal::{Shown, TlsRole, encode_chain};
+use cluster_identity::{CertificateStanding, Fingerprint, Identity, Role};
+use cluster_types::internal::sync::Mutex;
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Incoming, SendDatagramError, ServerConfig, VarInt};
 use rustls::pki_types::CertificateDer;

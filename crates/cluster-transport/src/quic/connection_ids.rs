@@ -6,7 +6,7 @@
 //! bytes, quinn would derive meaningless keys from the id, and random bits would decide whether the packet looks like a
 //! new connection, which happens one time in four.
 
-use cluster_identity::crypto::hmac;
+use cluster_identity::internal::hmac;
 use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid, RandomConnectionIdGenerator};
 
 use crate::transport::LinkClass;

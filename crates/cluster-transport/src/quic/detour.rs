@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use quinn::{Endpoint, EndpointConfig, Runtime, VarInt};
 
 use super::receiver::Receiver;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use cluster_identity::{TOKEN_SHOWN, date};
+use cluster_identity::internal::{TOKEN_SHOWN, date};
 use quinn::{ApplicationClose, ConnectionClose};
 
 use crate::transport::{CertificateFault, CloseCode, ConnectError, ConnectionError, Side};

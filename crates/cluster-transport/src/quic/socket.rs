@@ -7,7 +7,7 @@ mod given;
 pub(super) mod outbox;
 mod replies;
 mod siblings;
-pub(super) mod tunnels;
+pub(crate) mod tunnels;
 mod writable;
 
 use std::cell::Cell;
@@ -20,7 +20,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use cluster_types::sync::{Mutex, RwLock};
+use cluster_types::internal::sync::{Mutex, RwLock};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
@@ -79,8 +79,7 @@ impl SocketStats {
 /// A bound UDP socket. quinn keeps it alive as long as any handle to a connection exists, so it can be closed from
 /// outside: then packets that are sent vanish, and none arrive.
 #[derive(Debug)]
-#[doc(hidden)]
-pub struct NodeSocket {
+pub(crate) struct NodeSocket {
     /// Written when another runtime takes over receiving, and at the end; read for each system call.
     io: RwLock<Option<Arc<tokio::net::UdpSocket>>>,
     /// How often the socket was polled for packets.
@@ -118,7 +117,7 @@ impl NodeSocket {
     ///
     /// # Errors
     /// The system's error.
-    pub fn bind(addr: SocketAddr) -> io::Result<Self> {
+    pub(crate) fn bind(addr: SocketAddr) -> io::Result<Self> {
         let socket = super::binding::udp(addr)?;
         let state = UdpSocketState::new((&socket).into())?;
         let (small, siblings) = (buffers::ask_for(&socket, BUFFER_BYTES), Siblings::of(&socket)?);
@@ -150,13 +149,13 @@ impl NodeSocket {
 
     /// Sets the longest packet, in bytes; 1,452 by default.
     #[must_use]
-    pub fn with_packets_of(self, len_max: u16) -> Self {
+    pub(crate) fn with_packets_of(self, len_max: u16) -> Self {
         Self { packet_len_max: len_max.max(1).into(), ..self }
     }
 
     /// The counters.
     #[must_use]
-    pub const fn stats(&self) -> &SocketStats {
+    pub(crate) const fn stats(&self) -> &SocketStats {
         &self.stats
     }
 
@@ -254,7 +253,7 @@ impl NodeSocket {
     }
 
     /// Closes the socket and frees its port.
-    pub fn release(&self) {
+    pub(crate) fn release(&self) {
         self.siblings.release();
         *self.io.write() = None;
     }

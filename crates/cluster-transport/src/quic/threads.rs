@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::spawn::{RuntimeSpawner, Spawner};

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_identity::trust::{OwnCertificate, Trust};
-use cluster_identity::verify::MemberVerifier;
-use cluster_identity::{CertificateStanding, Credentials, Identity, Role, Shown, TlsRole};
+use cluster_identity::internal::{CredentialsInternals, MemberVerifier, OwnCertificate, Shown, TlsRole, Trust};
+use cluster_identity::{CertificateStanding, Credentials, Identity, Role};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;

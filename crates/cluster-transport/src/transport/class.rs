@@ -27,12 +27,11 @@ impl LinkClass {
             Self::Bulk => "bulk",
         }
     }
+}
 
-    /// Whether all users of the peer share it.
-    #[doc(hidden)]
-    pub const fn is_shared(self) -> bool {
-        matches!(self, Self::Control | Self::Data)
-    }
+/// Whether all users of the peer share it.
+pub const fn is_shared(class: LinkClass) -> bool {
+    matches!(class, LinkClass::Control | LinkClass::Data)
 }
 
 impl fmt::Display for LinkClass {

@@ -6,8 +6,7 @@ use std::fmt;
 /// protocol; applications make theirs with [`application`](Self::application).
 ///
 /// ```
-/// use cluster_transport::CloseCode;
-/// use cluster_transport::transport::{StreamEnded, stream_code};
+/// use cluster_transport::{stream_code, CloseCode, StreamEnded};
 ///
 /// const SOLD_OUT: CloseCode = CloseCode::application(7);
 ///

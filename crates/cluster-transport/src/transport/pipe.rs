@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::{fmt, io};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{BiStream, CloseCode, RecvHalf, SendHalf, StreamEnded};
@@ -251,7 +251,6 @@ impl Drop for PipeRecv {
 }
 
 /// The two ends of a stream: each receives what the other sends.
-#[doc(hidden)]
 pub fn pair() -> (BiStream, BiStream) {
     let (there, back) = (Pipe::default(), Pipe::default());
     let end = |says: &Pipe, hears: &Pipe| {

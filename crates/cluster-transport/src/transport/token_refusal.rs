@@ -3,7 +3,7 @@
 //! The verifier's message travels to the peer, also between versions, so it names no side:
 //! `shown: token A of cluster X; accepted: token B of cluster Y, token C of cluster Y`.
 
-use cluster_identity::TOKEN_SHOWN;
+use cluster_identity::internal::TOKEN_SHOWN;
 
 use super::Side;
 

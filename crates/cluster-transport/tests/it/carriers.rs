@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use cluster_identity::{Authority, Validity};
-use cluster_transport::transport::{BiStream, RecvHalf, SendHalf, stream_code};
-use cluster_transport::{CloseCode, Connection, LinkClass, OverTcp, QuicConfig, QuicTransport, Transport};
-use cluster_types::sync::Mutex;
+use cluster_transport::{
+    BiStream, CloseCode, Connection, LinkClass, OverTcp, QuicConfig, QuicTransport, RecvHalf, SendHalf, Transport,
+    stream_code,
+};
+use cluster_types::internal::sync::Mutex;
 use outside_tools::wait::{bounded, ensure, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

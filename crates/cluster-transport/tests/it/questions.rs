@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_identity::{Authority, Validity};
-use cluster_testkit::net::SimNet;
-use cluster_testkit::{LinkModel, Trace};
+use cluster_testkit::net::{LinkModel, SimNet};
+use cluster_testkit::play::Trace;
 use cluster_transport::{QuicConfig, QuicTransport, Transport};
 use cluster_types::Seed;
 use tokio::task::JoinSet;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use cluster_identity::{Authority, Credentials, Validity};
 use cluster_testkit::conformance::{Pair, check};
-use cluster_testkit::links::transport_over_tcp;
-use cluster_testkit::net::SimNet;
-use cluster_testkit::{LinkModel, MemoryNet, Trace};
+use cluster_testkit::internal::transport_over_tcp;
+use cluster_testkit::memory::MemoryNet;
+use cluster_testkit::net::{LinkModel, SimNet};
+use cluster_testkit::play::Trace;
 use cluster_transport::{QuicConfig, QuicTransport, Transport};
 use cluster_types::Seed;
 

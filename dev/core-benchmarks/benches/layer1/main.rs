@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_failure::{FailureDetector, PhiAccrualDetector};
-use cluster_types::{Claim, EventBus, Incarnation, Instant, Life, State};
+use cluster_types::internal::EventBus;
+use cluster_types::{Claim, Incarnation, Instant, Life, State};
 use divan::{Bencher, black_box};
 
 mod windows;

@@ -13,7 +13,9 @@ use cluster_durable::Durable;
 use cluster_durable::store::Tables;
 use cluster_manager::types::Seed;
 use cluster_sites::internal::Bug;
-use cluster_testkit::{Nemesis, SimStore, Simulation, StoreCosts};
+use cluster_testkit::internal::SimulationInternals;
+use cluster_testkit::storage::StoreCosts;
+use cluster_testkit::{Nemesis, SimStore, Simulation};
 
 use process::{Keys, member};
 

@@ -17,7 +17,8 @@ use cluster_durable::Durable;
 use cluster_durable::store::{Arbiter, Tables};
 use cluster_manager::Fate;
 use cluster_sites::internal::Bug;
-use cluster_testkit::{Nemesis, SimStore, Simulation, StaleServer, StoreCosts, StoreFault};
+use cluster_testkit::storage::{StaleServer, StoreCosts};
+use cluster_testkit::{Nemesis, SimStore, Simulation, StoreFault};
 
 use process::{Accounts, KEYS, LONG, REST, Way, member};
 

@@ -10,7 +10,7 @@ use cluster_durable::store::Tables;
 use cluster_durable::{Durable, Settings};
 use cluster_manager::Roster;
 use cluster_sites::internal::Bug;
-use cluster_testkit::world::name_of;
+use cluster_testkit::internal::name_of;
 use cluster_testkit::{Nemesis, SimNode, SimStore, Simulation, StoreFault};
 use futures_util::future::join_all;
 use tokio::time::sleep;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use campaign_support::world::{Failure, S};
 use cluster_durable::store::{Arbiter, Tables};
 use cluster_durable::{Durable, Entity, Settings, Turn};
-use cluster_manager::types::seed::Rng;
+use cluster_manager::types::Rng;
 use cluster_manager::{Channel, HandlerError};
 use cluster_sites::internal::Bug;
 use cluster_testkit::{Act, Nemesis, SimNode, SimStore, Simulation, StoreFault};

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use cluster_testkit::Act;
 use cluster_testkit::net::{Bandwidth, Latency, LinkModel};
-use cluster_testkit::scenario::{Act, Limits, Load, Scenario};
-use cluster_types::seed::Rng;
+use cluster_testkit::scenario::{Limits, Load, Scenario};
+use cluster_types::Rng;
 
 use super::{ms, one_of, others, secs, settled};
 

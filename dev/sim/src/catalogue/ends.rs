@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use cluster_testkit::Act;
 use cluster_testkit::net::LinkModel;
-use cluster_testkit::scenario::{Act, DiskFault, Expect, Scenario};
-use cluster_types::seed::Rng;
+use cluster_testkit::scenario::{DiskFault, Expect, Scenario};
+use cluster_types::Rng;
 
 use super::{few, ms, one_of, secs, settled, some_of};
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_testkit::scenario::{Act, Scenario};
-use cluster_types::seed::Rng;
+use cluster_testkit::Act;
+use cluster_testkit::scenario::Scenario;
+use cluster_types::Rng;
 
 use super::{few, ms, one_of, secs, settled, some_of};
 

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use cluster_testkit::Act;
 use cluster_testkit::net::{Bandwidth, Burst, Latency, LinkModel};
-use cluster_testkit::scenario::{Act, PathFault, Scenario};
-use cluster_types::seed::Rng;
+use cluster_testkit::scenario::{PathFault, Scenario};
+use cluster_types::Rng;
 
 use super::{few, ms, one_of, others, secs, settled, some_of};
 

@@ -1,10 +1,10 @@
 //! Faults of processes that survive them: pauses, starved processors and changed clocks; also, all faults at once.
 
+use cluster_testkit::Act;
 use cluster_testkit::internal::{swarm_faults, swarm_links};
 use cluster_testkit::net::LinkModel;
-use cluster_testkit::scenario::{Act, Scenario};
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
+use cluster_testkit::scenario::Scenario;
+use cluster_types::{Rng, Seed};
 
 use super::{few, ms, one_of, secs, settled, some_of};
 

@@ -1,7 +1,8 @@
 //! Services that nodes depend on: address translation, certificates that expire and name resolution.
 
-use cluster_testkit::scenario::{Act, Limits, NameFault, Scenario};
-use cluster_types::seed::Rng;
+use cluster_testkit::Act;
+use cluster_testkit::scenario::{Limits, NameFault, Scenario};
+use cluster_types::Rng;
 
 use super::{few, ms, one_of, secs, settled};
 

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use cluster_testkit::Act;
 use cluster_testkit::net::{Latency, LinkModel};
-use cluster_testkit::scenario::{Act, Scenario};
+use cluster_testkit::scenario::Scenario;
 use cluster_types::Seed;
 
 use super::{Entry, ms};

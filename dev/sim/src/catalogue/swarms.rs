@@ -2,8 +2,7 @@
 
 use cluster_testkit::internal::swarm_faults_up_to;
 use cluster_testkit::scenario::Scenario;
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
+use cluster_types::{Rng, Seed};
 
 use super::{few, secs, settled};
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use cluster_gossip::SwimConfig;
 use cluster_sim::returns::Absence;
+use cluster_testkit::internal::name_of;
 use cluster_testkit::scenario::PathFault;
-use cluster_testkit::world::name_of;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{EventKind, Instant, NodeId};
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use crate::measure::{Conditions, Outcome, measure};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_gossip::wire::{Answer, Entry, Request, Update};
+use cluster_gossip::internal::wire::{Answer, Entry, Request, Update};
 use cluster_gossip::{Output, PeerInfo, SharedNodeRegistry, Swim, SwimConfig};
-use cluster_testkit::world::name_of;
+use cluster_testkit::internal::name_of;
 use cluster_types::{Claim, Incarnation, Instant, Life, Metadata, Seed};
 
 use crate::stopwatch::Stopwatch;

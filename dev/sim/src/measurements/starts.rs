@@ -4,7 +4,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use cluster_testkit::{EngineWorld, Traffic, Work, WorldConfig};
+use cluster_testkit::internal::EngineWorldInternals;
+use cluster_testkit::world::{Traffic, Work};
+use cluster_testkit::{EngineWorld, WorldConfig};
 
 const SIZES: [usize; 4] = [128, 250, 500, 2_000];
 

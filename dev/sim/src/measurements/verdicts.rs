@@ -4,7 +4,8 @@ use std::path::Path;
 
 use cluster_sim::leaders::Schedule;
 use cluster_sim::verdicts::{PACES, scenario};
-use cluster_testkit::scenario::{Level, Saved};
+use cluster_testkit::internal::Saved;
+use cluster_testkit::scenario::Level;
 
 use super::batch::run;
 

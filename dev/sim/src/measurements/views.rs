@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster_testkit::internal::EngineWorldInternals;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::Claim;
 

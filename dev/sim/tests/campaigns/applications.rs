@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use cluster_sites::internal::Bug;
 use cluster_testkit::Simulation;
+use cluster_testkit::internal::SimulationInternals;
 
 use ledger::Ledger;
 use model::Application;

@@ -8,6 +8,7 @@ mod programs;
 
 use cluster_sites::internal::Bug;
 use cluster_testkit::Simulation;
+use cluster_testkit::internal::SimulationInternals;
 
 use ledger::{AVOIDANCE, GOODPUT, INVARIANTS, Ledger, NAMES, SHARE, UPKEEP};
 use plan::{CALL_MAX, Plan};

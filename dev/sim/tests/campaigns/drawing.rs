@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_types::seed::Rng;
+use cluster_types::Rng;
 
 pub(crate) fn pick<T: Copy>(draws: &mut Rng, among: &[T]) -> T {
     among[draws.below(among.len() as u64) as usize]

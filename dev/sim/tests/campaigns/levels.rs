@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_sim::catalogue::entry;
+use cluster_testkit::Act;
+use cluster_testkit::internal::LoopbackWorld;
 use cluster_testkit::play::{Outcome, run};
-use cluster_testkit::{Act, Level, LoopbackWorld, Reported, Scenario};
+use cluster_testkit::scenario::{Level, Scenario};
+use cluster_testkit::world::Reported;
 use cluster_types::EventKind;
 
 /// A probe period.

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_sim::bugs::IN_THE_ENGINE;
-use cluster_sites::internal::Bug;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::{Claim, Instant, State};
 
@@ -18,7 +17,7 @@ fn secs(s: u64) -> Duration {
 
 /// The reports of an event about a node since some moment.
 fn reports(world: &EngineWorld, event: &str, about: usize, since: Instant) -> Vec<Duration> {
-    let name = cluster_testkit::world::name_of(about);
+    let name = cluster_testkit::internal::name_of(about);
     let such = world.trace().iter().filter(|r| r.kind.as_str() == event && r.kind.node() == Some(&name));
     such.filter(|r| r.at >= since && r.by != about).map(|r| r.at.since(since)).collect()
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use cluster_sim::bugs::{IN_THE_ENGINE, SHOWN, Shown};
 use cluster_sim::catalogue::entry;
 use cluster_sites::internal::Bug;
-use cluster_testkit::Level;
 use cluster_testkit::play::run;
+use cluster_testkit::scenario::Level;
 
 /// The number of seeds of each scenario that may be needed.
 const SEEDS: u64 = 3;

@@ -2,7 +2,7 @@
 //! a name that says what it found.
 use std::path::Path;
 
-use cluster_testkit::scenario::Saved;
+use cluster_testkit::internal::Saved;
 
 #[test]
 fn saved_regressions_hold() {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cluster_testkit::world::index_of;
+use cluster_testkit::internal::index_of;
 use cluster_testkit::{EngineWorld, WorldConfig};
 use cluster_types::Instant;
 

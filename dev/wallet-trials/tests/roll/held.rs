@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cluster_durable::store::{self, Bytes, Commit, Group, Selection, Store};
-use cluster_manager::shards::shard_of;
+use cluster_manager::internal::shards::shard_of;
 use outside_tools::processes::PATIENCE;
 use outside_tools::wait;
 use wallet::{GROUP, SHARDS};

@@ -9,6 +9,7 @@ mod process;
 
 use cluster_sites::internal::Bug;
 use cluster_testkit::Simulation;
+use cluster_testkit::internal::SimulationInternals;
 
 use ledger::Ledger;
 use model::{Application, FAULTS, NODES};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use campaign_support::world::S;
 use cluster_manager::{ClusterConfig, HandlerError, Roster};
 use cluster_shards::{Service, Shard, Shards};
-use cluster_testkit::world::name_of;
+use cluster_testkit::internal::name_of;
 use cluster_testkit::{StackConfig, StackWorld};
 use counter::Add;
 

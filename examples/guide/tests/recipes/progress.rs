@@ -1,6 +1,7 @@
 //! Runs the recipe for a slow call against a model whose pieces the test supplies, and accounts for every call.
 
 use cluster_manager::Cluster;
+use cluster_manager::internal::ClusterInternals;
 use futures_util::stream;
 use tempfile::TempDir;
 use tokio::sync::mpsc;

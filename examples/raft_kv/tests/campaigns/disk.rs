@@ -3,7 +3,8 @@
 use std::io;
 
 use cluster_sites::planted;
-use cluster_testkit::{BlockingFile, SimNode};
+use cluster_testkit::SimNode;
+use cluster_testkit::storage::BlockingFile;
 use raft_kv::store::Store;
 use redb::{BackendError, StorageBackend};
 

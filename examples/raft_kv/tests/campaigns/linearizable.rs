@@ -150,8 +150,8 @@ async fn serve_and_read(node: SimNode) -> Result<(), Failure> {
     let serving = &Replica::start_as(&cluster, &store, |group| group.config(config)).await?;
     serving.found(&node.names()).await?;
     let join = async {
-        let seeds: Vec<_> = node.seeds().iter().cloned().chain(cluster.remembered()).collect();
-        if seeds.is_empty() { Ok(()) } else { cluster.join_retrying(seeds).await.map(drop) }
+        let seeds: Vec<_> = node.seeds().iter().cloned().chain(cluster.membership().remembered()).collect();
+        if seeds.is_empty() { Ok(()) } else { cluster.membership().join_retrying(seeds).await.map(drop) }
     };
     let history = &node.shared::<History>();
     let clock = &node.shared::<Clock>();

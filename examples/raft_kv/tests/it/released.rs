@@ -4,7 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster_manager::Cluster;
-use cluster_manager::state_file::{Loaded, StateFile};
+use cluster_manager::internal::StateFile;
+use cluster_manager::internal::state_file::Loaded;
 use cluster_raft::openraft::RaftLogReader;
 use raft_kv::node::Replica;
 use raft_kv::protocol::{Answer, Asked, Operation};

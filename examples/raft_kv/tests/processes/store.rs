@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use cluster_manager::Pki;
 use cluster_manager::pool::identity::Role;
 use cluster_manager::pool::{ConnectionConfig, ConnectionManager};
-use cluster_testkit::lan::Lan;
+use cluster_testkit::internal::lan::Lan;
 use raft_kv::client::Client;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader};

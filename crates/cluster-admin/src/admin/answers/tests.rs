@@ -1,8 +1,8 @@
 //! The response to each outcome of a text.
 
 use cluster_manager::pool::Ticket;
+use cluster_manager::pool::internal::ADMIN_HEADER;
 use cluster_manager::pool::peer::Unknown;
-use cluster_manager::pool::router::ADMIN_HEADER;
 use cluster_manager::types::Life;
 use cluster_testkit::mocks::MockMessenger;
 

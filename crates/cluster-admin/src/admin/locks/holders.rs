@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster_manager::Term;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::Stream;
 
+/// There is no such socket here.
 #[derive(Debug)]
 pub enum Socket {}
 
@@ -23,6 +24,7 @@ impl Socket {
         unsupported()
     }
 
+    /// Connects to the socket at its default path.
     pub fn connect_default() -> Ready<io::Result<Box<dyn Stream>>> {
         ready(unsupported())
     }
@@ -35,6 +37,7 @@ impl Socket {
         match *self {}
     }
 
+    /// Connects to the socket at this path.
     pub fn connect(_path: &Path) -> Ready<io::Result<Box<dyn Stream>>> {
         ready(unsupported())
     }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_admin::plain::plain;
-use cluster_admin::spans::in_words;
+use cluster_admin::internal::plain::plain;
+use cluster_admin::internal::spans::in_words;
 use serde::Deserialize;
 
 use crate::client::table::aligned;

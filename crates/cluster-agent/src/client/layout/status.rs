@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cluster_admin::plain::plain;
+use cluster_admin::internal::plain::plain;
 use serde::Deserialize;
 
 use crate::client::table::aligned;

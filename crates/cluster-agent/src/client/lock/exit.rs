@@ -5,8 +5,8 @@ use std::ffi::OsStr;
 use std::io;
 use std::process::{ExitCode, ExitStatus};
 
-use cluster_admin::failure::Failure;
-use cluster_admin::plain::plain;
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::plain::plain;
 
 use crate::cli::LockArgs;
 

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
-use cluster_admin::failure::Failure;
+use cluster_admin::internal::failure::Failure;
 use futures_util::future::LocalBoxFuture;
 use http_body_util::BodyExt as _;
 use hyper::StatusCode;

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use cluster_testkit::lan::{NO_UDP_VARIABLE, run};
+use cluster_testkit::internal::lan::{NO_UDP_VARIABLE, run};
 use rustix::process::Signal;
 use serde_json::Value;
 

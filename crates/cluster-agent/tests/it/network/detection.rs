@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use cluster_testkit::lan::NO_UDP_VARIABLE;
+use cluster_testkit::internal::lan::NO_UDP_VARIABLE;
 use rustix::process::Signal;
 
 use super::lan::{ADMIN, Lan, can_translate, shell};

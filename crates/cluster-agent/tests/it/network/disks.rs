@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Stdio;
 
-use cluster_testkit::lan::run;
+use cluster_testkit::internal::lan::run;
 use outside_tools::KilledOnDrop;
 use serde_json::Value;
 

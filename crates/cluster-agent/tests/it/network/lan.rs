@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::process::{Command, Output};
 use std::time::Instant;
 
-use cluster_testkit::lan::{Lan as Wires, run};
+use cluster_testkit::internal::lan::{Lan as Wires, run};
 use serde_json::Value;
 
 use crate::agent::{Agent, Site, TIMEOUT, cluster_command_by, has, text, within};

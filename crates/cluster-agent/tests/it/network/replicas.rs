@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use cluster_testkit::lan::Lan as Wires;
+use cluster_testkit::internal::lan::Lan as Wires;
 use outside_tools::processes::{Processes, Signal};
 use serde_json::Value;
 

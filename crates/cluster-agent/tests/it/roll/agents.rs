@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use cluster_testkit::lan::Lan;
+use cluster_testkit::internal::lan::Lan;
 use rustix::process::Signal;
 use serde_json::Value;
 

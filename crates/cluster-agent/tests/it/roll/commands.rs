@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cluster_testkit::lan::Lan;
+use cluster_testkit::internal::lan::Lan;
 
 use super::previous;
 use crate::agent::{Agent, Site, TIMEOUT, checked, command_of, current, has, text, within};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cluster_testkit::lan::Lan;
+use cluster_testkit::internal::lan::Lan;
 
 use super::agent_of;
 use crate::agent::{Site, checked, command_of, current, has, text};

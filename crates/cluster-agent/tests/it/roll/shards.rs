@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use cluster_testkit::lan::Lan;
+use cluster_testkit::internal::lan::Lan;
 use outside_tools::KilledOnDrop;
 use rustix::process::Signal;
 

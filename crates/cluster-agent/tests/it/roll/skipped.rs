@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_testkit::lan::Lan;
+use cluster_testkit::internal::lan::Lan;
 use rustix::process::Signal;
 
 use super::{agent_of, previous};

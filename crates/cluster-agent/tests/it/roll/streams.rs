@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use cluster_testkit::lan::Lan;
+use cluster_testkit::internal::lan::Lan;
 use outside_tools::KilledOnDrop;
 
 use super::previous;

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use cluster_testkit::lan::{Lan, run};
+use cluster_testkit::internal::lan::{Lan, run};
 use rustix::process::Signal;
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! Which members become suspects, and which outcomes of a probe show that they are reached.
 
 use cluster_manager::Reply;
-use cluster_manager::pool::CloseCode;
+use cluster_manager::pool::transport::CloseCode;
 use cluster_manager::types::Life;
 use cluster_testkit::mocks::{MockMessenger, MockNodeRegistry, alive_member};
 

@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use tokio::sync::oneshot;
 
 use super::deadlines::{Kind, Priority};

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::NodeId;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::Notify;
 use tokio::time::sleep;

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
+use cluster_manager::failure::internal::Doubling;
 use cluster_sites::planted;
 use tokio::time::{Instant, sleep};
 

@@ -9,7 +9,7 @@
 use std::io;
 use std::sync::Arc;
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use tokio::time::Instant;
 
 use super::call_slots::CallSlots;

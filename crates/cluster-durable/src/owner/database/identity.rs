@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_manager::NodeId;
-use cluster_manager::shards::ShardHost;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::internal::shards::ShardHost;
+use cluster_manager::types::internal::sync::Mutex;
 
 use crate::wire::appendix::{Answers, Appendix, HEADER_LEN, announcement, header_of};
 

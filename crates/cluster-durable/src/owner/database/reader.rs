@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use cluster_sites::planted;
 use futures_util::future::BoxFuture;
 use hashlink::LruCache;

@@ -10,9 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use cluster_manager::shards::{DurableStats, ShardHost};
-use cluster_manager::types::sync::Mutex;
-use cluster_manager::{Cluster, NodeId, ProblemKind, ProblemSlot, Severity, WeakCluster};
+use cluster_manager::health::{ProblemKind, ProblemSlot, Severity};
+use cluster_manager::internal::shards::ShardHost;
+use cluster_manager::internal::{ClusterInternals, set_private};
+use cluster_manager::shards::DurableStats;
+use cluster_manager::types::internal::sync::Mutex;
+use cluster_manager::{Cluster, NodeId, WeakCluster};
 use tokio::time::{Instant, sleep};
 
 use super::activity::Activity;
@@ -220,7 +223,7 @@ impl Monitor {
         let severity = if which == Problem::GroupReplaced { Severity::Unready } else { Severity::Warning };
         match which.is_public() {
             true => shown.slot.set(severity, &*shown.text),
-            false => shown.slot.set_private(severity, &*shown.text),
+            false => set_private(&shown.slot, severity, &*shown.text),
         }
         if now >= shown.log_from {
             shown.log_from = now + LOG_INTERVAL;

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
+use cluster_manager::failure::internal::Doubling;
 use cluster_manager::pool::Spawner;
 use cluster_sites::planted;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use cluster_manager::pool::context::deadline_after;
+use cluster_manager::pool::internal::deadline_after;
 use tokio::time::Instant;
 
 use crate::owner::context::GroupContext;

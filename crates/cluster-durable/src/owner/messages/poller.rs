@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::Cluster;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 

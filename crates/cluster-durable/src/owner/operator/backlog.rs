@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -19,9 +19,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_manager::Cluster;
-use cluster_manager::layers::{Layer, LayerError, LayerRequest, metric};
+use cluster_manager::internal::layers::{Layer, LayerError, LayerRequest, metric};
 use cluster_manager::metrics::{Definition, Kind};
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

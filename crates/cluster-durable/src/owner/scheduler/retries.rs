@@ -22,7 +22,7 @@
 
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
+use cluster_manager::failure::internal::Doubling;
 use cluster_manager::types::Seed;
 
 use super::lanes::Lane;

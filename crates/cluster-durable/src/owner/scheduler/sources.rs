@@ -15,7 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
+use cluster_manager::failure::internal::Doubling;
 use tokio::time::Instant;
 
 use super::Term;

@@ -8,9 +8,9 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::failure::backoff::Doubling;
-use cluster_manager::pool::display_chain;
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::failure::internal::Doubling;
+use cluster_manager::pool::identity::internal::display_chain;
+use cluster_manager::types::internal::sync::Mutex;
 use futures_util::TryFutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use rustls::RootCertStore;

@@ -6,7 +6,7 @@
 use std::error::Error as _;
 use std::io;
 
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use tokio_postgres::Error;
 
 use crate::store::closure::HEAD_IS_GONE;

@@ -1,7 +1,6 @@
-//! The checks of the fuzzer and of its tests. Each returns whether the bytes are accepted.
+//! The check of the fuzzer and of its tests. It returns whether the bytes are accepted.
 
 use super::packed;
-use super::target::Target;
 use crate::store::{Group, Heartbeat, Position};
 
 /// Reads the bytes as the answer to a poll, and as that to a heartbeat.
@@ -13,13 +12,10 @@ pub fn packed_rows(bytes: &[u8]) -> bool {
     packed::decode_ruling(bytes, &heartbeat).is_ok() || polls.contains(&true)
 }
 
-/// Reads the bytes as a connection string.
-pub fn connection_string(bytes: &[u8]) -> bool {
-    Target::parse(&String::from_utf8_lossy(bytes), &|_| None).is_ok()
-}
-
 #[cfg(test)]
 mod tests {
+    use crate::store::postgres::target::Target;
+
     #[test]
     fn damaged_rows_are_read_or_refused() {
         outside_tools::check_parser("packed_rows", super::packed_rows);
@@ -27,6 +23,8 @@ mod tests {
 
     #[test]
     fn damaged_connection_strings_are_read_or_refused() {
-        outside_tools::check_parser("connection_strings", super::connection_string);
+        outside_tools::check_parser("connection_strings", |bytes| {
+            Target::parse(&String::from_utf8_lossy(bytes), &|_| None).is_ok()
+        });
     }
 }

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use cluster_manager::pool::{display_chain, input};
+use cluster_manager::pool::identity::internal::{display_chain, input};
 use tokio_postgres::Config;
 
 use super::fields::{Fields, Variables};

@@ -3,7 +3,7 @@
 //! Behind a lock, a probe holds its connections for seconds, so one for each group would leave none for reads and polls.
 //! The groups that wait take the running probe's outcome, since their own probes would begin too late to end in time.
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::store::StoreError;

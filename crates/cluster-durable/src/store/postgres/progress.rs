@@ -1,6 +1,6 @@
 //! Times the steps of one attempt to connect, so that errors and health can name the slowest.
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use tokio::time::Instant;
 
 #[derive(Clone, Copy)]

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::types::sync::Mutex;
+use cluster_manager::types::internal::sync::Mutex;
 use futures_util::{TryFutureExt as _, TryStreamExt as _};
 use tokio::time::timeout;
 use tokio_postgres::binary_copy::BinaryCopyInWriter;

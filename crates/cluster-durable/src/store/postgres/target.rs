@@ -9,7 +9,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use tokio_postgres::Config;
 
 use super::fields::{Fields, LIKE_LIBPQ, Variables};

@@ -1,7 +1,7 @@
 //! What a release does with stored fields that it does not know, in structs that do not carry them.
 
 use cluster_durable::{Channel, Durable, DurableError, Entity, HandlerError, Turn};
-use cluster_manager::layers::LayerError;
+use cluster_manager::internal::layers::LayerError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_failure::RttEstimator;
+use cluster_failure::internal::RttEstimator;
 use cluster_types::{Finding, Instant, NodeId};
 
 use super::suspicion::Suspicion;

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_types::seed::Rng;
-use cluster_types::{Claim, Life, NodeId};
+use cluster_types::{Claim, Life, NodeId, Rng};
 
 use super::view::View;
 use crate::swim::output::PeerInfo;

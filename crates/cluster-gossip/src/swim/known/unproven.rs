@@ -12,8 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_types::seed::Rng;
-use cluster_types::{Claim, Instant, NodeId, State};
+use cluster_types::{Claim, Instant, NodeId, Rng, State};
 
 use super::view::{MemberRecord, View};
 use crate::swim::output::PeerInfo;

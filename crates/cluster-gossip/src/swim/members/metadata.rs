@@ -10,8 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster_types::seed::Rng;
-use cluster_types::{Instant, NodeId};
+use cluster_types::{Instant, NodeId, Rng};
 
 use crate::swim::known::links::{Links, any_of};
 use crate::swim::known::view::View;

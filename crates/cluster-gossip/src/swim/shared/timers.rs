@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_types::seed::Rng;
-use cluster_types::{Instant, NodeId};
+use cluster_types::{Instant, NodeId, Rng};
 
 use crate::config::SwimConfig;
 

@@ -120,7 +120,7 @@ proptest! {
 
 #[test]
 fn flags_and_the_clock_are_where_the_format_says() {
-    let body = |writer: DatagramWriter| writer.finish().split_off(cluster_types::envelope::HEADER_LEN);
+    let body = |writer: DatagramWriter| writer.finish().split_off(cluster_types::internal::envelope::HEADER_LEN);
     // Number, target, turn, flags, updates, broadcasts; then 300 as a varint.
     assert_eq!(body(DatagramWriter::new(DatagramKind::Ping, 7, None).deaf()), [7, 0, 0, 0b010, 0, 0]);
     let ack = body(DatagramWriter::ack(7, None, true).with_clock(300));

@@ -5,10 +5,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_gossip::keys::{KeyBatch, KeyTable, MemberKeys, Replica, Writer};
-use cluster_gossip::seal::{CertificateTag, Checked, Proof, Seal};
-use cluster_types::seed::Rng;
-use cluster_types::{Instant, Life, NodeId, Seed};
+use cluster_gossip::internal::keys::{KeyTable, Replica, Writer};
+use cluster_gossip::member_keys::{KeyBatch, MemberKeys};
+use cluster_gossip::{CertificateTag, Checked, Proof, Seal};
+use cluster_types::{Instant, Life, NodeId, Rng, Seed};
 
 fn hash_of(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();

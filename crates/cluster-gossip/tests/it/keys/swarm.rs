@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_gossip::keys::{Cursor, Item, KeyBatch, MemberKeys, Message, Offer, Part};
+use cluster_gossip::internal::keys::{Cursor, Item, Message, Offer, Part};
+use cluster_gossip::member_keys::{KeyBatch, MemberKeys};
 use cluster_sites::internal::Bug;
-use cluster_types::seed::Rng;
-use cluster_types::{Life, NodeId, Seed};
+use cluster_types::{Life, NodeId, Rng, Seed};
 use proptest::prelude::*;
 
 use super::net::{Net, Tamper};

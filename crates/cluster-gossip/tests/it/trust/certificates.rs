@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use cluster_gossip::PeerInfo;
-use cluster_gossip::seal::{CertificateTag, Proof};
-use cluster_gossip::wire::{Answer, Request, Update};
+use cluster_gossip::internal::wire::{Answer, Request, Update};
+use cluster_gossip::{CertificateTag, PeerInfo, Proof};
 use cluster_types::State;
 
 use super::{Names, PEERS, asked, held, sealed, tag, tell, vote_of, word};

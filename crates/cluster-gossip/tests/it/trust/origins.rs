@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_gossip::seal::{PROOF_LEN_MAX, PROOFS, Proof, statement_of_broadcast};
-use cluster_gossip::user_broadcasts::{BROADCAST_LEN_MAX, BroadcastId};
-use cluster_gossip::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Request, Update};
-use cluster_gossip::{Broadcast, Output, PeerInfo, SharedNodeRegistry, Swim, SwimConfig};
+use cluster_gossip::internal::seal::{PROOF_LEN_MAX, PROOFS, statement_of_broadcast};
+use cluster_gossip::internal::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Request, Update};
+use cluster_gossip::internal::{Broadcast, BroadcastId};
+use cluster_gossip::{BROADCAST_LEN_MAX, Output, PeerInfo, Proof, SharedNodeRegistry, Swim, SwimConfig};
 use cluster_types::{Claim, Facts, Instant, Life, Metadata, Seed, State};
 
 use super::{Names, PEERS, signed, tag, tell, word};

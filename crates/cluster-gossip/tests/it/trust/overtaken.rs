@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_gossip::Output;
-use cluster_gossip::wire::{Entry, Request, Update};
+use cluster_gossip::internal::wire::{Entry, Request, Update};
 use cluster_types::State;
 
 use super::{held, sealed, tell};

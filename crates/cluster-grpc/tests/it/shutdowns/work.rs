@@ -5,9 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_grpc::{Services, channel};
-use cluster_manager::{
-    Channel, Cluster, KeyEvent, LinkStream, Message, NodeId, Outcome, message_fn, request_fn, stream_fn,
-};
+use cluster_manager::pool::link::LinkStream;
+use cluster_manager::{Channel, Cluster, KeyEvent, Message, NodeId, Outcome, message_fn, request_fn, stream_fn};
 use cluster_testkit::StackWorld;
 use futures_util::stream::BoxStream;
 use services::proto::echo::echo_client::EchoClient;

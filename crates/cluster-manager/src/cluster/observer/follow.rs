@@ -8,8 +8,9 @@ use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use cluster_pool::client::{AvoidReason, HostHealth, MemberHost};
-use cluster_pool::{ClientError, ConnectionManager};
+use cluster_pool::ConnectionManager;
+use cluster_pool::client::{AvoidReason, ClientError, HostHealth, MemberHost};
+use cluster_pool::internal::ClientInternals;
 use cluster_types::NodeId;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream;
@@ -37,7 +38,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 /// configured hosts.
 ///
 /// From then on, only processes that the filter has admitted get calls, which fail while none can be reached. The list
-/// is the view of one node that is [in touch](crate::Cluster::contact_epoch) with its cluster, and that node cannot
+/// is the view of one node that is [in touch](crate::membership::Membership::contact_epoch) with its cluster, and that node cannot
 /// report its own crash. So admitted members that have departed remain the last resort, and only calls with
 /// [`Retry::Always`](crate::Retry::Always) are taken from a member that has gone.
 ///

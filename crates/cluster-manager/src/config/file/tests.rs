@@ -37,7 +37,7 @@ fn a_file_says_what_differs_from_its_profile() {
     assert_eq!((config.swim.gossip_fanout, config.swim.observers), (4, wan.swim.observers));
     assert_eq!(config.quic.initial_rtt, Duration::from_millis(80));
     assert_eq!(config.pool.idle_timeout, Duration::from_secs(120));
-    assert_eq!(config.peers.overflow, cluster_pool::Overflow::Refuse);
+    assert_eq!(config.peers.overflow, cluster_pool::peer::Overflow::Refuse);
     assert_eq!(config.metadata.value("zone"), Some("a"));
     assert_eq!(config.readiness, Readiness::Majority);
     assert_eq!((config.advertise, config.expect), ("192.0.2.7:7946".parse().ok(), Some(3)));

@@ -1,7 +1,7 @@
 //! The text of a settings file, for the agent and for the builder alike. An error quotes the line, unless that is long or may
 //! be part of a key.
 
-use cluster_pool::input;
+use cluster_pool::identity::internal::input;
 use serde::de::DeserializeOwned;
 use toml::de::{DeTable, DeValue};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster_gossip::swim::Welcome;
+use cluster_gossip::Welcome;
 use cluster_types::{Instant, NodeId};
 
 /// The most answers that are kept. A node has about twenty neighbours.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cluster_gossip::swim::Welcome;
+use cluster_gossip::Welcome;
 use cluster_lease::{
     Ack, Ask, Claim, Era, NAME_LEN_MAX, Packet, Presence, Remark, Roster, Stamp, Status, Ticket, Vote,
 };
@@ -113,7 +113,6 @@ impl Datagram {
 }
 
 /// The check of the fuzzer and of its test. Returns whether the bytes are accepted.
-#[doc(hidden)]
 #[must_use]
 pub fn check_lease_datagram(bytes: &[u8]) -> bool {
     let Some(written) = Datagram::decode(bytes).map(|datagram| datagram.encode()) else { return false };

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use cluster_pool::{CertificateFault, ConnectError, ConnectionError, DialError, HelloError, Silence};
+use cluster_pool::hello::HelloError;
+use cluster_pool::pool::DialError;
+use cluster_pool::transport::{CertificateFault, ConnectError, ConnectionError, Silence};
 use cluster_types::JoinFailure;
 
 /// Why a join through one seed failed. Its `Display` is the reason in words.

@@ -4,13 +4,14 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
-use cluster_pool::input::{excerpt, may_hold_key};
+use cluster_pool::identity::internal::input::{excerpt, may_hold_key};
 use serde::{Deserialize, Serialize};
 
 /// A seed as the user writes it.
 ///
 /// ```
-/// use cluster_manager::{JoinSeed, SeedError};
+/// use cluster_manager::membership::SeedError;
+/// use cluster_manager::JoinSeed;
 ///
 /// fn read(list: &str) -> Result<Vec<JoinSeed>, SeedError> {
 ///     list.split(',').map(str::parse).collect()

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use super::files::Files;
 

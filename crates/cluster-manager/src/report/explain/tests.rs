@@ -1,9 +1,8 @@
 //! The text of explanations.
 
 use super::*;
-use cluster_gossip::swim::Swim;
-use cluster_gossip::wire::{DatagramKind, DatagramWriter, Update, Vote};
-use cluster_gossip::{PeerInfo, SwimConfig};
+use cluster_gossip::internal::wire::{DatagramKind, DatagramWriter, Update};
+use cluster_gossip::{PeerInfo, Swim, SwimConfig, Vote};
 use cluster_types::{Claim, Feature, Incarnation, Life, Member, Metadata, Seed};
 
 fn claim(name: &str, port: u16) -> Claim {

@@ -1,6 +1,6 @@
 //! How each of a node's discoveries is doing.
 
-/// The state of a discovery. [`Health::discoveries`](crate::Health::discoveries) has one for each.
+/// The state of a discovery. [`Health::discoveries`](crate::health::Health::discoveries) has one for each.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct DiscoveryStatus {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_gossip::keys::Lack;
-use cluster_pool::Way;
-use cluster_pool::identity::words::rounded;
+use cluster_gossip::member_keys::Lack;
+use cluster_pool::identity::internal::words::rounded;
+use cluster_pool::transport::Way;
 use cluster_types::{JoinFailure, NodeId};
 
 use super::{Health, NameFailure, SERVER_SILENT};
@@ -185,7 +185,7 @@ impl Health {
     /// The problems of the machine that the node runs on.
     fn machine(&self) -> Vec<Problem> {
         let seconds = self.withheld.as_secs();
-        let cluster_pool::quic::BufferShortage { dropped, delayed } = self.buffer_shortage;
+        let cluster_pool::transport::internal::BufferShortage { dropped, delayed } = self.buffer_shortage;
         present([
             (self.withheld >= WITHHELD_MUCH).then(|| {
                 Kind::CPU_THROTTLED.with(format!("a CPU quota throttled this process for {seconds} s of the last minute: give it more, or a limit that lets it run in bursts (cpu.max of its control group)"))

@@ -10,7 +10,7 @@ use super::{Definition, Kind, Metrics, Sample};
 /// A recorder of version 0.25 of the `metrics` crate, or a reference, `Box` or `Arc` of one.
 ///
 /// ```
-/// # fn scrape(metrics: cluster_manager::Metrics) {
+/// # fn scrape(metrics: cluster_manager::metrics::Metrics) {
 /// let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
 /// metrics.record(&recorder);
 /// # }
@@ -19,7 +19,7 @@ use super::{Definition, Kind, Metrics, Sample};
 /// A recorder of another version implements another trait of the same name, and is refused:
 ///
 /// ```compile_fail,E0277
-/// # fn scrape(metrics: cluster_manager::Metrics) {
+/// # fn scrape(metrics: cluster_manager::metrics::Metrics) {
 /// trait Recorder {}
 /// struct OfAnotherVersion;
 /// impl Recorder for OfAnotherVersion {}

@@ -1,13 +1,15 @@
 //! What the metrics are read from.
 
 use cluster_pool::peer::PeerMetrics;
-use cluster_pool::router::RouterStats;
-use cluster_pool::{LinkClass, PeerStats, PoolStats, StallKind};
+use cluster_pool::pool::{PeerStats, PoolStats};
+use cluster_pool::router::{RouterStats, StallKind};
+use cluster_pool::transport::LinkClass;
 use cluster_types::{EventKind, State};
 
 use super::value::{Number, Value, by};
 use crate::report::health::{DiscoveryStatus, Health};
-use crate::services::shards::{DurableStats, ShardMember};
+use crate::services::leading::DurableStats;
+use crate::services::shards::ShardMember;
 
 /// The number of members with series of their own: each series costs the metrics database something.
 const PEERS_MAX: usize = 64;

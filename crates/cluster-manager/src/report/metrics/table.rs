@@ -3,7 +3,7 @@
 //! The reader is an expression over the [`Sources`] `m`. Where it meets `None` with `?`, the metric is left out: what only
 //! the membership loop knows is read through `m.of_loop()?`.
 
-use cluster_types::envelope::VERSION;
+use cluster_types::internal::envelope::VERSION;
 
 use super::sources::Sources;
 use super::value::{Value, by};

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use cluster_pool::peer::PeerMetrics;
+use cluster_pool::pool::PoolStats;
 use cluster_pool::router::RouterStats;
-use cluster_pool::{LinkClass, PoolStats};
+use cluster_pool::transport::LinkClass;
 use cluster_types::{NodeId, State};
 
 use super::*;
 use crate::report::health::{Health, Quorum};
-use crate::services::shards::{DurableStats, ShardGroup, ShardMember, ShardStats};
+use crate::services::leading::{DurableStats, ShardStats};
+use crate::services::shards::{ShardGroup, ShardMember};
 
 fn sources() -> Sources {
     let discovery = crate::discovery::DiscoveryStatus { what: "dns db:1".into(), ..Default::default() };

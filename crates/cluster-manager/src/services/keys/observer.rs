@@ -4,9 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_gossip::keys::{Cursor, Edit, KEY_LEN_MAX, KeyChange, KeyTable, MemberKeys};
+use cluster_gossip::internal::MemberKeysInternals;
+use cluster_gossip::internal::keys::{Cursor, Edit, KeyTable};
+use cluster_gossip::member_keys::{KEY_LEN_MAX, KeyChange, MemberKeys};
+use cluster_pool::internal::ClientInternals;
+use cluster_pool::peer::StreamOptions;
 use cluster_pool::{
-    Channel, ConnectionManager, Context, HandlerError, Headers, ItemReceiver, ItemSender, StreamOptions, StreamingCall,
+    Channel, ConnectionManager, Context, HandlerError, Headers, ItemReceiver, ItemSender, StreamingCall,
 };
 use cluster_types::{Life, NodeId};
 use serde::{Deserialize, Serialize};
@@ -89,8 +93,9 @@ pub(crate) async fn send_changes(
 /// keys as gone if they have not arrived at the new node yet. If that matters, read the keys on a member.
 ///
 /// ```no_run
+/// use cluster_manager::keys::KeyObserver;
 /// use cluster_manager::pool::{ConnectionConfig, ConnectionManager};
-/// use cluster_manager::{Credentials, KeyObserver};
+/// use cluster_manager::Credentials;
 ///
 /// # async fn example(credentials: Credentials) -> Result<(), Box<dyn std::error::Error>> {
 /// let hosts = ConnectionManager::start(&credentials, ConnectionConfig::new(["db.internal:7000"])).await?;

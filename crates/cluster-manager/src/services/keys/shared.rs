@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use cluster_gossip::keys::{KeyError, KeyTable, Lack, MESSAGE_LEN_MAX, Replica, TOTAL_SIZE_MAX, Writer};
+use cluster_gossip::internal::keys::{KeyTable, MESSAGE_LEN_MAX, Replica, Writer};
+use cluster_gossip::member_keys::{KeyError, Lack, TOTAL_SIZE_MAX};
 use cluster_gossip::{Seal, SharedNodeRegistry};
-use cluster_pool::{InboundRequest, Spawner, WeakPool};
-use cluster_types::sync::Mutex;
+use cluster_pool::Spawner;
+use cluster_pool::pool::{InboundRequest, WeakPool};
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Instant, Life, NodeId};
 use tokio::sync::Notify;
 

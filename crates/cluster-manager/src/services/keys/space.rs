@@ -1,8 +1,8 @@
 //! A node has two sets of member keys: the application's, and the announcements of the fabric. They share no limit, and
 //! no reader of one sees the other.
 
-use cluster_gossip::keys::{HashFn, KIND};
-use cluster_pool::identity::sha256;
+use cluster_gossip::internal::keys::{HashFn, KIND};
+use cluster_pool::identity::internal::sha256;
 use cluster_types::Feature;
 
 /// Every node has this feature of the fabric, because one of 0.9.0 exchanges announcements only with those that do.

@@ -5,8 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_gossip::MemberTable;
-use cluster_gossip::keys::{Outgoing, Replica};
-use cluster_pool::{ConnectionPool, InboundRequest, Link, LinkClass};
+use cluster_gossip::internal::keys::{Outgoing, Replica};
+use cluster_pool::ConnectionPool;
+use cluster_pool::link::Link;
+use cluster_pool::pool::InboundRequest;
+use cluster_pool::transport::LinkClass;
 use cluster_types::{Delivery, Event, EventKind, Instant, Life, NodeId, Subscription};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};

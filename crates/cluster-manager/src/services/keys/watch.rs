@@ -3,7 +3,8 @@
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use cluster_gossip::keys::{Cursor, KeyChange};
+use cluster_gossip::internal::keys::Cursor;
+use cluster_gossip::member_keys::KeyChange;
 use futures_util::stream::{self, Stream};
 
 use tokio::sync::Notify;
@@ -20,7 +21,7 @@ pub enum KeyEvent {
     /// one of its neighbours held. It comes once.
     ///
     /// It does not come while a node with seeds, a discovery or [expected](crate::ClusterConfig::expect) members has yet
-    /// to join, nor while it is [out of touch](crate::Cluster::contact_epoch). A node that was told of no others is the
+    /// to join, nor while it is [out of touch](crate::membership::Membership::contact_epoch). A node that was told of no others is the
     /// first of its cluster, and has caught up at once. While a watch waits, the node's health says why.
     ///
     /// Keep following the watch afterwards, because keys may still be missing. The neighbour may have only just joined

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster_gossip::keys::MemberKeys;
+use cluster_gossip::internal::MemberKeysInternals;
+use cluster_gossip::member_keys::MemberKeys;
 use tokio::sync::Notify;
 
 /// Watches are known by their numbers, which count up.

@@ -1,7 +1,7 @@
 //! A flag that the servers of several groups follow. Each has a channel of its own, because one channel would wake them
 //! in a random order, and a simulated run would not repeat.
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::watch;
 
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use super::flag::Flag;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cluster_lease::{Held, Name};
 use cluster_types::Instant;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::machine::clock::Clock;

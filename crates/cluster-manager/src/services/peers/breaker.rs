@@ -1,7 +1,7 @@
 //! Which changes of a peer's breaker are news to the cluster's subscribers.
 
-use cluster_failure::BreakerState;
-use cluster_pool::PeerEvent;
+use cluster_failure::breaker::BreakerState;
+use cluster_pool::peer::PeerEvent;
 
 /// The last published state of a peer's breaker; breakers begin closed.
 pub(super) struct PublishedBreaker(BreakerState);

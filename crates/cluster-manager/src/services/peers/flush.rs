@@ -1,6 +1,7 @@
 //! Waits for the queued messages of a node that is ending.
 
-use cluster_pool::{Peer, PeerEvent, PeerState};
+use cluster_pool::Peer;
+use cluster_pool::peer::{PeerEvent, PeerState};
 
 /// Waits until the messages of each peer have their outcomes, or it turns out not to be reached.
 pub(super) async fn flush(peers: Vec<Peer>) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cluster_pool::{Own, Router, Spawner};
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Life, NodeId};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

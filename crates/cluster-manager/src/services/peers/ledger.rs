@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cluster_pool::{Peer, PeerMetrics};
+use cluster_pool::Peer;
+use cluster_pool::peer::PeerMetrics;
 
 #[derive(Debug, Default)]
 pub(super) struct Ledger {

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use cluster_pool::{Peer, PeerDriver};
+use cluster_pool::Peer;
+use cluster_pool::internal::resume_driver;
+use cluster_pool::peer::PeerDriver;
 
 use super::Shared;
 
@@ -37,7 +39,7 @@ pub(super) fn start(shared: &Arc<Shared>, peer: &Peer, driver: PeerDriver) {
     let mut unfinished = Unfinished(Some((driver, entered)));
     shared.links.spawn(Box::pin(shared.tasks.track_future(async move {
         if let Some((driver, _)) = &mut unfinished.0 {
-            driver.resume().await;
+            resume_driver(driver).await;
         }
         drop(unfinished.0.take());
     })));

@@ -1,7 +1,7 @@
 //! What is published about the breakers of peers, and which members keep their peers.
 
 use super::*;
-use cluster_failure::BreakerState::{Closed, HalfOpen, Open};
+use cluster_failure::breaker::BreakerState::{Closed, HalfOpen, Open};
 use cluster_testkit::mocks::{MockNodeRegistry, alive_member};
 
 /// If events were missed, the breaker's present state is published, once.

@@ -40,7 +40,7 @@ pub struct ShardMember {
     pub moves: u64,
     /// The shards that it serves, in ascending order.
     pub shards: Vec<u32>,
-    /// Whether it is [drained](crate::Cluster::set_drained).
+    /// Whether it is [drained](crate::cluster::ThisNode::set_drained).
     pub is_drained: bool,
     /// Why it cannot serve a shard, in words.
     pub problem: Option<String>,

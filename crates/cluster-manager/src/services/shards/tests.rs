@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Cluster;
+use crate::cluster::internal::ClusterInternals;
 
 #[tokio::test]
 async fn announcements_have_the_bytes_of_0_9_0() {

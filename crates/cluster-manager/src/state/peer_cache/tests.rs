@@ -1,9 +1,9 @@
 //! When the state file is written, and with which members.
 
 use cluster_gossip::SharedNodeRegistry;
-use cluster_pool::spawn::RuntimeSpawner;
+use cluster_pool::transport::RuntimeSpawner;
 use cluster_testkit::mocks::{MockNodeRegistry, alive_member};
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{EventKind, Member};
 
 use super::*;

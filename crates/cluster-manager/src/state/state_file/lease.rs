@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_lease::{Era, Record, Roster};
-use cluster_pool::display_chain;
+use cluster_pool::identity::internal::display_chain;
 use serde::{Deserialize, Serialize};
 
 /// Tokens stay below this on the wire.

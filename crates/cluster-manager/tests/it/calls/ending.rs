@@ -1,12 +1,11 @@
 //! Calls that are under way when a node is killed, shut down or dropped.
 
 use bytes::Bytes;
-use cluster_manager::{
-    Cluster, Context, Fate, LinkStream, Message, Phase, Router, ShutdownReport, State, message_fn, request_fn,
-    stream_fn,
-};
-use cluster_testkit::net::Bandwidth;
-use cluster_testkit::{LinkModel, StackWorld};
+use cluster_manager::shutdown::{Phase, ShutdownReport};
+use cluster_manager::{Cluster, Context, Fate, Message, Router, State, message_fn, request_fn, stream_fn};
+use cluster_pool::link::LinkStream;
+use cluster_testkit::StackWorld;
+use cluster_testkit::net::{Bandwidth, LinkModel};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
@@ -234,7 +233,7 @@ fn a_stream_that_is_reset_after_its_finish_holds_up_no_shutdown() {
         let mut stream = a.open_stream(b.node(), WORK, S).await.unwrap();
         stream.write_all(&vec![7; 900_000]).await.unwrap();
         stream.shutdown().await.unwrap();
-        stream.send.reset(cluster_manager::pool::CloseCode::CANCELLED);
+        stream.send.reset(cluster_manager::pool::transport::CloseCode::CANCELLED);
         drop(stream);
         a.shutdown(30 * S).await
     });

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::pool::CloseCode;
 use cluster_manager::pool::peer::NotSent;
+use cluster_manager::pool::transport::CloseCode;
 use cluster_manager::{Cluster, Context, Message, Outcome, Received, message_fn};
 use futures_util::StreamExt;
 use futures_util::future::join_all;

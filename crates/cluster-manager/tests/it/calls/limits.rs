@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::{Cluster, HandlerError, Message, StallKind, message_fn, request_fn};
+use cluster_manager::{Cluster, HandlerError, Message, message_fn, request_fn};
+use cluster_pool::router::StallKind;
 use cluster_testkit::StackWorld;
 use tokio::sync::Semaphore;
 

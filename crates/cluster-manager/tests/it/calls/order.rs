@@ -3,11 +3,12 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use cluster_manager::pool::CloseCode;
+use cluster_manager::pool::transport::CloseCode;
 use cluster_manager::{
-    Channel, Cluster, Fate, HandlerError, Message, MessageError, OrderKey, Outcome, PeerError, Priority, Received,
-    Request, TypedMessage, TypedRequest, message_fn, request_fn,
+    Channel, Cluster, Fate, HandlerError, Message, MessageError, OrderKey, Outcome, Priority, Received, Request,
+    TypedMessage, TypedRequest, message_fn, request_fn,
 };
+use cluster_pool::peer::PeerError;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 

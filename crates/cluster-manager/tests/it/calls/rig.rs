@@ -5,10 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_manager::{
-    Channel, Cluster, ClusterConfig, Context, MessageError, MessageHandler, NodeId, RequestHandler, message_fn,
-    request_fn,
-};
+use cluster_manager::{Channel, Cluster, ClusterConfig, Context, MessageError, NodeId, message_fn, request_fn};
+use cluster_pool::router::{MessageHandler, RequestHandler};
 use cluster_testkit::{StackConfig, StackWorld};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::{Cluster, Message, OrderKey, Outcome, Priority, Request, message_fn, request_fn};
-use cluster_testkit::net::Bandwidth;
-use cluster_testkit::{LinkModel, StackWorld};
+use cluster_testkit::StackWorld;
+use cluster_testkit::net::{Bandwidth, LinkModel};
 use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -1,6 +1,6 @@
 //! A client follows the primary, and must never call the replica, whatever becomes of the primary.
 
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_manager::{ClusterBuilder, ConnectionConfig, ConnectionManager, Fate, Metadata, Retry, follow_members};
 use tokio::time::sleep;
 

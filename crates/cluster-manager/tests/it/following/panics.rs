@@ -31,7 +31,10 @@ async fn no_host_serves_if_the_filter_always_panics() {
     let rig = Rig::of("ab").await;
     let client = rig.client().await;
     follow_members(&client, |_| panic!("a bug in the filter")).await.unwrap();
-    assert!(matches!(client.get_connection().await, Err(cluster_manager::pool::ClientError::NoneListed { .. })));
+    assert!(matches!(
+        client.get_connection().await,
+        Err(cluster_manager::pool::client::ClientError::NoneListed { .. })
+    ));
     assert_eq!(reason(&client, "a"), Some(AvoidReason::Unlisted));
 }
 

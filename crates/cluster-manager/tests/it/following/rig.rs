@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use cluster_manager::pool::Policy;
-use cluster_manager::pool::client::AvoidReason;
+use cluster_manager::pool::client::{AvoidReason, Policy};
 use cluster_manager::{
     Channel, Cluster, ClusterBuilder, ConnectionConfig, ConnectionManager, HandlerError, MemberInfo, Retry, Router,
     StreamingCall, TypedRequest, follow_members, streaming_fn,

@@ -1,6 +1,7 @@
 //! Members that hold names without voting, single attempts, and the recovery of a roster.
 
-use cluster_manager::{LeadError, StopReason, Term};
+use cluster_manager::leaders::StopReason;
+use cluster_manager::{LeadError, Term};
 
 use super::operations::three_vote;
 use super::{MS, Office, P, S, roster};
@@ -40,8 +41,8 @@ fn a_member_that_is_joining_waits_to_hear_of_the_voters() {
     // Until its join has begun, it is a cluster of its own.
     office.world.run_for(MS);
     let cluster = office.world.cluster(3).clone();
-    assert!(cluster.voters().is_empty());
-    let found = office.world.block_on(async { tokio::time::timeout(S, cluster.find_voters()).await });
+    assert!(cluster.membership().voters().is_empty());
+    let found = office.world.block_on(async { tokio::time::timeout(S, cluster.membership().find_voters()).await });
     assert_eq!(found.unwrap(), roster(0..3).voters());
 }
 

@@ -4,8 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_manager::ClusterConfig;
-use cluster_testkit::LinkModel;
-use cluster_testkit::net::Latency;
+use cluster_testkit::net::{Latency, LinkModel};
 
 use super::{MS, Office, P, S, but, roster};
 use crate::clocks::health;

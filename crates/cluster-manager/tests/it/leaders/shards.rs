@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use cluster_manager::Term;
+use cluster_manager::internal::ClusterInternals;
 use outside_tools::first_of;
 use tokio::sync::oneshot;
 

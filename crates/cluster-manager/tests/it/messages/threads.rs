@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::pool::RuntimeSpawner;
+use cluster_manager::pool::transport::RuntimeSpawner;
 use cluster_manager::{Cluster, Delivery, EventKind, Router, request_fn};
 
 use super::{ECHO, join, start};

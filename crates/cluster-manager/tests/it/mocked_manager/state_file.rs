@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::pool::display_chain;
+use cluster_manager::pool::identity::internal::display_chain;
 use cluster_manager::{Cluster, Host, Profile, State};
-use cluster_testkit::MemoryNet;
+use cluster_testkit::memory::MemoryNet;
 use cluster_testkit::mocks::{MockResolver, MockStorage};
 
 use super::{TIMEOUT, authority, credentials, host, start, until};
@@ -31,7 +31,7 @@ async fn a_damaged_state_file_is_set_aside_and_the_members_are_written_down() {
     let transport = Arc::new(net.transport(&credentials));
     let host = Host { storage: Arc::new(storage), ..host(transport, MockResolver::new()) };
     let node = Cluster::builder(credentials, Profile::Local).state("state").start_on(host).unwrap();
-    assert!(node.remembered().is_empty());
+    assert!(node.membership().remembered().is_empty());
     let others = ["b", "c"].map(|name| start(&net, &authority, name, MockResolver::new()));
     for (n, other) in others.iter().enumerate() {
         other.join([node.local_addr()]).await.unwrap();
@@ -67,7 +67,7 @@ async fn saved_peers_are_remembered_and_an_unreadable_state_file_is_reported() {
         Cluster::builder(credentials, Profile::Local).state("state").start_on(host)
     };
     let node = start(storage).unwrap();
-    assert_eq!(node.remembered(), ["10.0.0.2:7".parse().unwrap()]);
+    assert_eq!(node.membership().remembered(), ["10.0.0.2:7".parse().unwrap()]);
     assert!(node.shutdown(TIMEOUT).await.is_clean());
     let mut storage = MockStorage::new();
     storage.expect_remove_unfinished().returning(|_| Ok(0));
@@ -117,7 +117,7 @@ async fn the_last_one_of_a_cluster_that_was_ended_is_its_first_one_again() {
         last.shutdown(TIMEOUT).await;
 
         let last = start_last();
-        let seeds = last.remembered();
+        let seeds = last.membership().remembered();
         assert_eq!(seeds.len(), 2, "they are looked for");
         let looking_on = async {
             tokio::time::sleep(Duration::from_secs(9)).await;
@@ -126,7 +126,7 @@ async fn the_last_one_of_a_cluster_that_was_ended_is_its_first_one_again() {
             assert_eq!(last.health().await.is_ready(), !is_missed, "{}", last.health().await);
         };
         tokio::select! {
-            joined = last.join_retrying(seeds) => panic!("nobody is there: {joined:?}"),
+            joined = last.membership().join_retrying(seeds) => panic!("nobody is there: {joined:?}"),
             () = looking_on => {}
         }
         last.shutdown(TIMEOUT).await;

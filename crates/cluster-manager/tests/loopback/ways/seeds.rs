@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use cluster_manager::{Cluster, JoinError, JoinSeed, SeedOutcome};
+use cluster_manager::membership::SeedOutcome;
+use cluster_manager::{Cluster, JoinError, JoinSeed};
 use outside_tools::stage::{TIMEOUT, checked};
 
 use super::{authority, free_port, start};
@@ -37,7 +38,7 @@ async fn a_join_takes_the_seeds_of_the_one_before_along() {
     let (a, b) = (start("a", &authority, None).await, start("b", &authority, None).await);
     let nowhere = free_port();
     let place = free_port();
-    let (first, second) = (a.join_retrying([JoinSeed::Addr(place)]), a.join([JoinSeed::Addr(nowhere)]));
+    let (first, second) = (a.membership().join_retrying([JoinSeed::Addr(place)]), a.join([JoinSeed::Addr(nowhere)]));
     let later = async {
         let second = second.await;
         assert!(matches!(second, Err(JoinError::AllFailed { .. })), "its own round is over: {second:?}");

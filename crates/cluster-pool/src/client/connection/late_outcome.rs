@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use super::TrackedCall;
 use crate::client::ConnectionManager;
@@ -25,14 +25,11 @@ pub struct LateOutcome {
     account: Arc<Mutex<RetryAccount>>,
 }
 
-impl ConnectionManager {
-    /// A way to report on a call of this client after it has been finished.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn late_outcome(&self, call: &TrackedCall) -> LateOutcome {
-        let account = Arc::clone(&self.0.inner.account);
-        LateOutcome { driver: Arc::clone(&call.driver), host: call.host, aim: call.aim, start: call.start, account }
-    }
+/// A way to report on a call of this client after it has been finished.
+#[must_use]
+pub fn late_outcome(client: &ConnectionManager, call: &TrackedCall) -> LateOutcome {
+    let account = Arc::clone(&client.0.inner.account);
+    LateOutcome { driver: Arc::clone(&call.driver), host: call.host, aim: call.aim, start: call.start, account }
 }
 
 impl LateOutcome {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cluster_failure::{Backoff, BackoffConfig};
 use cluster_sites::planted;
-use cluster_transport::transport::ConnectError;
+use cluster_transport::ConnectError;
 use cluster_types::{Instant, Life, NodeId, Seed};
 
 use crate::client::config::Rules;

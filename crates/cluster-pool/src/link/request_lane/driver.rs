@@ -15,7 +15,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use cluster_transport::transport::{CloseCode, stream_code};
+use cluster_transport::{CloseCode, stream_code};
 
 use super::{ANSWER_LEN_MAX, Answer, Stage};
 use crate::link::{Link, LinkStream};

@@ -6,7 +6,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use cluster_transport::transport::{CloseCode, RecvHalf, StreamEnded};
+use cluster_transport::{CloseCode, RecvHalf, StreamEnded};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;

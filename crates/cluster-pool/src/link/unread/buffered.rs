@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use cluster_transport::transport::{CloseCode, RecvHalf, StreamEnded, stream_code};
+use cluster_transport::{CloseCode, RecvHalf, StreamEnded, stream_code};
 use tokio::io::ReadBuf;
 
 /// The bytes that are read ahead at a time.

@@ -42,7 +42,6 @@ const UNSURE: u64 = 12;
 const FIRST_FIELD: u64 = 64;
 
 /// The checksum of a value's shape. `cluster-raft` sends it with its entries.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checksum(NonZeroU64);
 

@@ -15,8 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// message.
 ///
 /// ```
-/// use cluster_pool::encoding::Protobuf;
-/// use cluster_pool::{Channel, TypedRequest};
+/// use cluster_pool::{Channel, Protobuf, TypedRequest};
 /// use serde::{Deserialize, Serialize};
 ///
 /// // Usually generated from a .proto file.

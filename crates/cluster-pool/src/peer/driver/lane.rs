@@ -19,7 +19,7 @@ use std::io;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
 use cluster_types::Instant;
 
 use crate::link::LinkStream;

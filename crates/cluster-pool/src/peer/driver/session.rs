@@ -20,7 +20,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use cluster_sites::planted;
-use cluster_transport::transport::{CloseCode, ConnectionError, stream_code};
+use cluster_transport::{CloseCode, ConnectionError, stream_code};
 use tokio::time::Instant;
 
 use super::lane::{Lane, Step};

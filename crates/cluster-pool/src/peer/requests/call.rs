@@ -11,7 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
 use cluster_types::NodeId;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;

@@ -14,9 +14,8 @@ mod own_stream;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::transport::{CloseCode, ConnectionError, RecvHalf, StreamEnded, stream_code};
-use cluster_types::envelope::EnvelopeError;
-use cluster_types::{Life, NodeId};
+use cluster_transport::{CloseCode, ConnectionError, RecvHalf, StreamEnded, stream_code};
+use cluster_types::{EnvelopeError, Life, NodeId};
 use tokio::time::Instant;
 
 use crate::link::Link;

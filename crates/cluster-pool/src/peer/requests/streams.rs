@@ -12,12 +12,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::transport::{RecvHalf, StreamPriority};
+use cluster_transport::{RecvHalf, StreamPriority};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout_at};
 
 use super::exchange::{NO_STREAM, open_error, wait_error, write_error};
 use crate::handler::context;
+use crate::link::credit::LinkInternals;
 use crate::link::stripes::{STRIPES, join};
 use crate::link::{AnyGuard, Link, LinkStream, StreamPermit, StreamRole};
 use crate::message::{Channel, Headers, HeadersTooLong, Request};

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cluster_transport::spawn::{Spawner, Task};
-use cluster_transport::transport::CloseCode;
+use cluster_transport::{CloseCode, Spawner, Task};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;

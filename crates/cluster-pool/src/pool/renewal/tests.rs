@@ -17,7 +17,7 @@
 use std::path::Path;
 
 use cluster_identity::{Authority, CredentialFiles, Naming, Pki, Role};
-use cluster_transport::spawn::RuntimeSpawner;
+use cluster_transport::RuntimeSpawner;
 use tokio::time::Instant;
 
 use super::*;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::sync::Semaphore;
 
 /// With this many handshakes in flight, an address must be proven.

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use cluster_identity::Fingerprint;
 use cluster_types::NodeId;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use crate::pool::error::PoolError;
 

@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_transport::transport::LinkClass;
-use cluster_types::sync::Mutex;
+use cluster_transport::LinkClass;
+use cluster_types::internal::sync::Mutex;
 
 use crate::link::{Link, LinkId};
 

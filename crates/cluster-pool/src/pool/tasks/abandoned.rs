@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_transport::spawn::{Spawner, Task};
+use cluster_transport::{Spawner, Task};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 

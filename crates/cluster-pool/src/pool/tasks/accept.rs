@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 use async_trait::async_trait;
 use cluster_identity::Fingerprint;
 use cluster_sites::{reachable, sometimes};
-use cluster_transport::transport::{CloseCode, ConnectionError, Incoming, LinkClass};
-use cluster_types::sync::Mutex;
+use cluster_transport::{CloseCode, ConnectionError, Incoming, LinkClass};
+use cluster_types::internal::sync::Mutex;
 
 use super::install::install;
 use crate::link::credit::STREAMS_AT_FIRST;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cluster_identity::CertificateStanding;
 use cluster_sites::reachable;
-use cluster_transport::transport::{CloseCode, LinkClass};
+use cluster_transport::{CloseCode, LinkClass};
 
 use super::dial;
 use super::install::{install, retire};

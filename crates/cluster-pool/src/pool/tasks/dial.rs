@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_sites::planted;
-use cluster_transport::transport::{CloseCode, ConnectError, Connection, LinkClass, Silence};
+use cluster_transport::{CloseCode, ConnectError, Connection, LinkClass, Silence};
 
 use super::install::install;
 use crate::link::Link;

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use cluster_transport::transport::ConnectionError;
+use cluster_transport::ConnectionError;
 use tokio::time::Instant;
 
 use crate::link::Link;

@@ -21,8 +21,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_transport::transport::{CloseCode, ConnectionError, PathStats};
-use cluster_types::sync::Mutex;
+use cluster_transport::{CloseCode, ConnectionError, PathStats};
+use cluster_types::internal::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::link::Link;

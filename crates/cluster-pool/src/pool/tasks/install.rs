@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_sites::planted;
-use cluster_transport::transport::{CloseCode, LinkClass};
+use cluster_transport::internal::is_shared;
+use cluster_transport::{CloseCode, LinkClass};
 
 use super::link_task;
 use crate::link::Link;
@@ -57,7 +58,7 @@ pub(crate) async fn install(shared: &Arc<Shared>, link: Link, reservation: Optio
     // A node that shuts down dials for the calls of its last handlers, and accepts nothing in return. Its link must
     // stay out of the slot, where this side's callers would get it. Its reservation is dropped, so it holds no permit.
     let is_one_way = link.class() == LinkClass::Data && link.remote().draining && !link.is_outbound();
-    if !link.class().is_shared() || link.remote().client || is_one_way {
+    if !is_shared(link.class()) || link.remote().client || is_one_way {
         // Unshared links take no slot, nor do those of clients, which are never dialled.
         link_task::spawn(shared, &link);
         return link;

@@ -15,9 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_sites::buggify;
-use cluster_sites::planted;
-use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
+use cluster_sites::{buggify, planted};
+use cluster_transport::{CloseCode, ConnectionError, LinkClass};
 
 use super::drain;
 use super::heartbeat::{self, Heartbeat};

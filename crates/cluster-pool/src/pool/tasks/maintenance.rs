@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_sites::{buggify, reachable};
-use cluster_transport::transport::CloseCode;
+use cluster_transport::CloseCode;
 
 use crate::link::Link;
 use crate::pool::event::PoolEvent;

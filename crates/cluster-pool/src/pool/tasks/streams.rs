@@ -17,7 +17,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_transport::transport::{CloseCode, ConnectionError, LinkClass};
+use cluster_transport::{CloseCode, ConnectionError, LinkClass};
 use cluster_types::limits::CONTROL_FRAME_LEN_MAX;
 use tokio::sync::oneshot;
 
@@ -110,7 +110,7 @@ async fn serve_request(shared: &Shared, link: &Link, mut stream: LinkStream) {
     let frame = match read_frame_steadily(&mut *stream.recv, CONTROL_FRAME_LEN_MAX, silence).await {
         Ok(frame) => frame,
         Err(error) => {
-            let error = cluster_identity::display_chain(&error);
+            let error = cluster_identity::internal::display_chain(&error);
             tracing::warn!(peer = %link.node(), %error, "a control stream could not be read");
             return stream.end(CloseCode::PROTOCOL);
         }

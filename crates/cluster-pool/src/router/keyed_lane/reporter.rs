@@ -11,7 +11,7 @@
 
 use std::io;
 
-use cluster_transport::transport::{CloseCode, SendHalf};
+use cluster_transport::{CloseCode, SendHalf};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;

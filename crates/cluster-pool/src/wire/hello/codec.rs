@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 
-use cluster_transport::transport::{CloseCode, Connection, ConnectionError, LinkClass};
+use cluster_transport::{CloseCode, Connection, ConnectionError, LinkClass};
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 

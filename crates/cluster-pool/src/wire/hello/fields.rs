@@ -41,7 +41,7 @@ pub struct Hello {
     pub proof: Vec<u8>,
     /// The highest version of the protocol that it speaks.
     pub protocol: u16,
-    /// The [compressed](crate::Compression) bodies that it can read, one bit each. The pool sets this itself.
+    /// The [compressed](crate::peer::Compression) bodies that it can read, one bit each. The pool sets this itself.
     pub unpacks: u8,
     /// Whether a client may hold a lifeline for each of its links. The pool sets this itself.
     pub offers_lifelines: bool,

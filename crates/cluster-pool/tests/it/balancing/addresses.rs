@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cluster_pool::client::MemberHost;
-use cluster_pool::{ConnectionManager, ConnectionPool, Hello, PoolConfig, Router, RuntimeSpawner, Serving};
-use cluster_testkit::{MemoryNet, Wire};
+use cluster_pool::{ConnectionManager, ConnectionPool, Hello, PoolConfig, Router, Serving};
+use cluster_testkit::Wire;
+use cluster_testkit::memory::MemoryNet;
+use cluster_transport::RuntimeSpawner;
 use cluster_types::{Incarnation, Life};
 use futures_util::stream;
 use tokio::sync::mpsc;

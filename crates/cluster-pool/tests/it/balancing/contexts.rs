@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_pool::client::RetryError;
-use cluster_pool::{Channel, Context, HandlerError, Headers, Request, Retry, request_fn};
+use cluster_pool::client::{Retry, RetryError};
+use cluster_pool::{Channel, Context, HandlerError, Headers, Request, request_fn};
 use tokio::time::{Instant, sleep};
 
 use super::rig::{MS, Query, Rig, S, STUCK, Work};
@@ -86,7 +86,7 @@ async fn a_handler_is_told_the_earlier_of_the_timeout_and_the_calls_deadline() {
 async fn a_connection_that_outlives_its_call_has_no_deadline() {
     let mut rig = reporting(1);
     let client = rig.connected(|config| config.deadline = Some(S)).await;
-    let kept = client.execute_with_retry(Retry::Always, |node| async { Ok::<_, cluster_pool::PeerError>(node) });
+    let kept = client.execute_with_retry(Retry::Always, |node| async { Ok::<_, cluster_pool::peer::PeerError>(node) });
     for connection in [kept.await.unwrap(), client.get_connection().await.unwrap().into()] {
         sleep(2 * S).await;
         assert_eq!(connection.request(TIME_LEFT, "", MINUTE).await.unwrap().body, "60 s");

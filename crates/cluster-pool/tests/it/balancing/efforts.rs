@@ -1,7 +1,10 @@
 //! Dials are paced, and a small pool keeps to a subset without losing the other hosts.
 
-use cluster_pool::{Policy, PoolConfig};
-use cluster_testkit::{LinkModel, TestNode, Wire};
+use cluster_pool::PoolConfig;
+use cluster_pool::client::Policy;
+use cluster_testkit::Wire;
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
 use tokio::time::sleep;
 
 use super::rig::{ASK, MS, PLAIN, Rig, S, SOUND, WAYS, Work, failed, load};

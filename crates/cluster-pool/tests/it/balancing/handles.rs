@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use cluster_pool::client::{MemberHost, RetryError};
-use cluster_pool::{CallError, ClientError, ConnectionManager, Fate, LinkClass, Policy, Retry};
-use cluster_testkit::TestNode;
+use cluster_pool::client::{ClientError, MemberHost, Policy, Retry, RetryError};
+use cluster_pool::{CallError, ConnectionManager, Fate};
+use cluster_testkit::links::TestNode;
+use cluster_transport::LinkClass;
 use futures_util::stream;
 use tokio::time::{Instant, sleep};
 

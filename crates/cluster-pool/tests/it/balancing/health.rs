@@ -1,6 +1,6 @@
 //! Bad servers get few calls, and sound ones stay in use.
 
-use cluster_pool::{Policy, Retry};
+use cluster_pool::client::{Policy, Retry};
 use outside_tools::sized;
 use tokio::time::{sleep, timeout};
 

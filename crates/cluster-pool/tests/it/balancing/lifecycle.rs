@@ -2,9 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use cluster_pool::client::RetryError;
-use cluster_pool::{ClientError, LinkClass, Retry};
-use cluster_testkit::{TestNode, Wire};
+use cluster_pool::client::{ClientError, Retry, RetryError};
+use cluster_testkit::Wire;
+use cluster_testkit::links::TestNode;
+use cluster_transport::LinkClass;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 

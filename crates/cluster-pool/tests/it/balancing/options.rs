@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use cluster_pool::client::RetryError;
-use cluster_pool::{
-    Bytes, Channel, ClientError, Context, Fate, Headers, OrderKey, Request, Retry, RetryBudget, request_fn,
-};
-use cluster_testkit::TestNode;
+use cluster_pool::client::{ClientError, Retry, RetryError};
+use cluster_pool::peer::OrderKey;
+use cluster_pool::{Bytes, Channel, Context, Fate, Headers, Request, RetryBudget, request_fn};
+use cluster_testkit::links::TestNode;
 use outside_tools::sized;
 use tokio::time::timeout;
 
@@ -95,7 +94,7 @@ async fn a_request_may_have_headers_but_no_order_key() {
         let Err(RetryError::Operation { attempts: 1, source, .. }) = keyed.await else {
             panic!("it was not refused at once")
         };
-        assert!(cluster_pool::display_chain(&source).contains("order_key"), "{source}");
+        assert!(cluster_identity::internal::display_chain(&source).contains("order_key"), "{source}");
     }
     assert_eq!((rig.server(0).messages(), client.hosts()[0].failures), (1, 0));
 }

@@ -1,8 +1,8 @@
 //! Servers that are down cost the callers little, and are used again when they are back.
 
 use cluster_pool::PoolConfig;
-use cluster_testkit::net::{Group, Latency};
-use cluster_testkit::{LinkModel, Wire};
+use cluster_testkit::Wire;
+use cluster_testkit::net::{Group, Latency, LinkModel};
 use outside_tools::sized;
 use tokio::time::{sleep, timeout};
 

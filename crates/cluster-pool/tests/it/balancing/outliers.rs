@@ -1,7 +1,7 @@
 //! A server that fails some of its calls is avoided, although it serves the others.
 
-use cluster_pool::client::AvoidReason;
-use cluster_pool::{ConnectionManager, Policy, Retry};
+use cluster_pool::ConnectionManager;
+use cluster_pool::client::{AvoidReason, Policy, Retry};
 use cluster_types::Seed;
 use outside_tools::sized;
 

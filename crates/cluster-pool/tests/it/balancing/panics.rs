@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster_pool::client::ClientHost;
-use cluster_pool::{ClientError, ConnectionConfig, ConnectionManager, Resolver};
+use cluster_pool::client::{ClientError, ClientHost};
+use cluster_pool::resolver::Resolver;
+use cluster_pool::{ConnectionConfig, ConnectionManager};
 
 use super::rig::{ASK, MS, Names, PLAIN, Rig, S, failed, load, shares};
 

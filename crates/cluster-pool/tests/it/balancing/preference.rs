@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_pool::Policy;
+use cluster_pool::client::Policy;
 
 use super::rig::{ASK, MS, PLAIN, Query, Rig, S, SOUND, STUCK, Work, failed, load, shares};
 

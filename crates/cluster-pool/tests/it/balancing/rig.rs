@@ -5,13 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_pool::client::ClientHost;
+use cluster_pool::client::{ClientHost, Retry};
+use cluster_pool::resolver::Resolver;
 use cluster_pool::{
     Channel, ConnectionConfig, ConnectionManager, Credentials, HandlerError, ManagedConnection, PoolConfig, Request,
-    Resolver, Retry, Router, TypedRequest,
+    Router, TypedRequest,
 };
-use cluster_testkit::links::Killed;
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_testkit::links::{Killed, TestNode};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;

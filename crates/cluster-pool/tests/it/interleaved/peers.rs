@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use cluster_pool::{
-    Channel, LinkClass, Message, Outcome, Peer, PeerConfig, PeerEvent, PeerEvents, Router, Serving, message_fn,
-};
+use cluster_pool::peer::{PeerEvent, PeerEvents};
+use cluster_pool::{Channel, Message, Outcome, Peer, PeerConfig, Router, Serving, message_fn};
 use cluster_sites::internal::Bug;
+use cluster_transport::LinkClass;
 use outside_tools::sized;
 use shuttle::future::spawn;
 

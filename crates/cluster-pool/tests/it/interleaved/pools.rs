@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use async_trait::async_trait;
-use cluster_pool::link::LinkStream;
-use cluster_pool::{CloseCode, DialError, Link, LinkClass, PoolError, Serving, StreamServer};
+use cluster_pool::Serving;
+use cluster_pool::link::{Link, LinkStream};
+use cluster_pool::pool::{DialError, PoolError, StreamServer};
 use cluster_sites::internal::Bug;
+use cluster_transport::{CloseCode, LinkClass};
 use cluster_types::NodeId;
 use outside_tools::{first_of, sized};
 use shuttle::future::spawn;

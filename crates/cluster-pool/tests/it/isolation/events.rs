@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use cluster_pool::link::LinkStream;
-use cluster_testkit::LinkModel;
+use cluster_testkit::net::LinkModel;
 use cluster_types::Seed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, interval, sleep};

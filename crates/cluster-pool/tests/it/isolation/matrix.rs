@@ -2,7 +2,7 @@
 //!
 //! Exactly those bystanders wait that a [`Coupling`] names. After the release, every call succeeds.
 
-use cluster_testkit::LinkModel;
+use cluster_testkit::net::LinkModel;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_pool::{Message, OrderKey, Outcome, Priority, Request};
+use cluster_pool::peer::{OrderKey, Priority};
+use cluster_pool::{Message, Outcome, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -1,9 +1,8 @@
 //! How many long requests a client may have in flight, and what the server holds of them.
 
-use cluster_pool::PeerError;
 use cluster_pool::client::MaybeUnsent;
-use cluster_testkit::LinkModel;
-use cluster_testkit::net::Bandwidth;
+use cluster_pool::peer::PeerError;
+use cluster_testkit::net::{Bandwidth, LinkModel};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::sleep;

@@ -4,10 +4,9 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use cluster_pool::CloseCode;
 use cluster_pool::transport::stream_code;
-use cluster_testkit::LinkModel;
-use cluster_testkit::net::Latency;
+use cluster_testkit::net::{Latency, LinkModel};
+use cluster_transport::CloseCode;
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::{JoinSet, yield_now};

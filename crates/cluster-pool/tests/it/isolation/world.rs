@@ -7,14 +7,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_identity::{ReloadError, Revocations};
 use cluster_pool::client::ClientHost;
 use cluster_pool::link::LinkStream;
+use cluster_pool::peer::{OwnedPeer, PeerError};
+use cluster_pool::resolver::SystemResolver;
 use cluster_pool::{
-    Channel, CloseCode, ConnectError, Connection, ConnectionConfig, ConnectionManager, Credentials, Headers, Incoming,
-    LinkClass, ManagedConnection, OwnedPeer, Peer, PeerConfig, PeerError, PoolConfig, ReloadError, Request,
-    Revocations, Router, SystemResolver, Transport, message_fn, request_fn, stream_fn,
+    Channel, ConnectionConfig, ConnectionManager, Credentials, Headers, ManagedConnection, Peer, PeerConfig,
+    PoolConfig, Request, Router, Transport, message_fn, request_fn, stream_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::{CloseCode, ConnectError, Connection, Incoming, LinkClass};
 use futures_util::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;

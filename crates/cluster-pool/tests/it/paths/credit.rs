@@ -5,12 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_pool::client::ClientHost;
 use cluster_pool::link::LinkStream;
+use cluster_pool::peer::{OwnedPeer, Priority};
+use cluster_pool::resolver::SystemResolver;
+use cluster_pool::router::{MESSAGE_LEN_MAX, ReadLimits};
 use cluster_pool::{
-    Channel, ConnectionConfig, ConnectionManager, Context, MESSAGE_LEN_MAX, Message, Outcome, OwnedPeer, Peer,
-    PeerConfig, PoolConfig, Priority, ReadLimits, Router, SystemResolver, message_fn, request_fn, stream_fn,
+    Channel, ConnectionConfig, ConnectionManager, Context, Message, Outcome, Peer, PeerConfig, PoolConfig, Router,
+    message_fn, request_fn, stream_fn,
 };
-use cluster_testkit::{LinkModel, TestCluster, TestNode, Wire};
-use cluster_types::envelope;
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_types::internal::envelope;
 use outside_tools::sized;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_pool::{Channel, Fate, LinkClass, PeerConfig, PoolConfig, Router, request_fn};
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_pool::{Channel, Fate, PeerConfig, PoolConfig, Router, request_fn};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::LinkClass;
 use outside_tools::first_of;
 use tokio::task::JoinSet;
 

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_pool::client::ClientHost;
-use cluster_pool::{
-    Channel, ConnectionConfig, ConnectionManager, LinkClass, PeerConfig, PoolConfig, Router, SystemResolver, request_fn,
-};
-use cluster_testkit::{LinkModel, TestCluster, Wire};
-use cluster_types::envelope;
+use cluster_pool::resolver::SystemResolver;
+use cluster_pool::{Channel, ConnectionConfig, ConnectionManager, PeerConfig, PoolConfig, Router, request_fn};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::LinkClass;
+use cluster_types::internal::envelope;
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -151,7 +152,7 @@ async fn a_member_that_trickles_resets_and_floods_slows_no_other() {
     let mut streams = Vec::new();
     for _ in 0..40 {
         let mut stream = link.open_bi().await.unwrap();
-        stream.send.write_all(&envelope::header(REQUEST, cluster_pool::MESSAGE_LEN_MAX)).await.unwrap();
+        stream.send.write_all(&envelope::header(REQUEST, cluster_pool::router::MESSAGE_LEN_MAX)).await.unwrap();
         streams.push(stream);
     }
     let attack = async {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster_pool::Congestion;
-use cluster_testkit::LinkModel;
-use cluster_types::envelope::header;
+use cluster_testkit::net::LinkModel;
+use cluster_transport::Congestion;
+use cluster_types::internal::envelope::header;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -3,10 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_pool::{
-    Channel, CloseCode, Message, Outcome, PeerConfig, PoolConfig, Priority, Received, Router, message_fn,
-};
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_pool::peer::Priority;
+use cluster_pool::{Channel, Message, Outcome, PeerConfig, PoolConfig, Received, Router, message_fn};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
+use cluster_transport::CloseCode;
 use tokio::task::JoinSet;
 
 const COUNTED: Channel = Channel(1);

@@ -3,12 +3,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster_pool::peer::{OrderKey, PeerError};
 use cluster_pool::{
-    CallError, Channel, Fate, HandlerError, Message, OrderKey, Outcome, PeerConfig, PeerError, PoolConfig, Reply,
-    Router, TypedMessage, TypedRequest, message_fn, request_fn,
+    CallError, Channel, Fate, HandlerError, Message, Outcome, PeerConfig, PoolConfig, Reply, Router, TypedMessage,
+    TypedRequest, message_fn, request_fn,
 };
-use cluster_testkit::LinkModel;
-use cluster_testkit::links::{TestCluster, TestNode, Wire};
+use cluster_testkit::links::TestNode;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 

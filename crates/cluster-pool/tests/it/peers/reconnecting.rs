@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_pool::peer::NotSent;
-use cluster_pool::{Fate, Outcome, PeerConfig, PeerError, PeerEvent, PeerState, Router};
+use cluster_pool::peer::{NotSent, PeerError, PeerEvent, PeerState};
+use cluster_pool::{Fate, Outcome, PeerConfig, Router};
 
 use crate::node::{TIMEOUT, authority, credentials, until};
 use crate::speakers::{ECHO, Speaker, echo_router, in_time, outcome, pair, received, words};
@@ -44,7 +44,7 @@ async fn five_failures_open_the_breaker_and_a_link_from_the_peer_closes_it() {
             breaker.push((from, to));
         }
     }
-    use cluster_failure::BreakerState::{Closed, Open};
+    use cluster_failure::breaker::BreakerState::{Closed, Open};
     assert_eq!(breaker, [(Closed, Open), (Open, Closed)]);
     assert_eq!((peer.metrics().breaker_opened, peer.metrics().connect_failures), (1, 5));
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_pool::peer::NotSent;
-use cluster_pool::{CloseCode, Compression, Fate, LinkClass, Message, Outcome, Peer, Priority, Request, Ticket};
+use cluster_pool::peer::{Compression, NotSent, Priority};
+use cluster_pool::{Fate, Message, Outcome, Peer, Request, Ticket};
 use cluster_testkit::Wire;
 use cluster_testkit::net::Group;
+use cluster_transport::{CloseCode, LinkClass};
 use tokio::io::AsyncWriteExt;
 
 use super::{ASK, BULK_LEN, NODES, RAGES_FOR, RAW, Storm, WORDS, body_of, find};

@@ -9,7 +9,8 @@ use super::user::DiskFile;
 /// file.
 ///
 /// ```
-/// use cluster_testkit::{BlockingFile, Simulation};
+/// use cluster_testkit::storage::BlockingFile;
+/// use cluster_testkit::Simulation;
 ///
 /// /// Writes a page as a synchronous store would.
 /// fn write_page(file: &BlockingFile, number: usize, page: &[u8; 64]) -> std::io::Result<()> {

@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
+use cluster_types::{Rng, Seed};
 
 use crate::scenario::DiskFault;
 

@@ -253,7 +253,7 @@ impl DiskFile {
     }
 
     /// Waits as long as the slow disk takes for one operation. Calls on a
-    /// [`BlockingFile`](crate::BlockingFile) do not wait themselves.
+    /// [`BlockingFile`](crate::storage::BlockingFile) do not wait themselves.
     ///
     /// # Errors
     /// The process has been killed.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_types::seed::Rng;
+use cluster_types::Rng;
 
 use super::ms;
 use crate::net::{Bandwidth, Latency, LinkModel};

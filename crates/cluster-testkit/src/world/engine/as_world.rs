@@ -106,7 +106,7 @@ impl World for EngineWorld {
     }
 
     fn trace_hash(&self) -> (u128, u64) {
-        let trace = crate::Trace::default();
+        let trace = crate::trace::Trace::default();
         for Reported { at, by, kind } in self.trace() {
             trace.note_report(at.since_origin(), *by, kind);
         }

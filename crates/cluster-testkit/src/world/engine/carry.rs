@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_gossip::{PeerInfo, Statement};
-use cluster_manager::engine::Output;
+use cluster_manager::internal::engine::Output;
 use cluster_types::{EventKind, Instant, NodeId, State};
 
 use super::links::LinkEnd;

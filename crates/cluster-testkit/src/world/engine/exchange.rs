@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster_gossip::RequestToken;
-use cluster_manager::SeedFailure;
-use cluster_manager::engine::DialFailure;
-use cluster_pool::DialTarget;
+use cluster_manager::internal::engine::DialFailure;
+use cluster_manager::membership::SeedFailure;
+use cluster_pool::pool::DialTarget;
 use cluster_types::{Instant, JoinFailure, NodeId};
 
 use super::{EngineWorld, SimEvent};

@@ -3,9 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster_gossip::Broadcast;
-use cluster_gossip::user_broadcasts::BroadcastId;
-use cluster_gossip::wire::{DatagramKind, DatagramWriter, Entry, Request, Update};
+use cluster_gossip::internal::wire::{DatagramKind, DatagramWriter, Entry, Request, Update};
+use cluster_gossip::internal::{Broadcast, BroadcastId};
 use cluster_types::{Claim, NodeId, State};
 
 use super::EngineWorld;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use cluster_lease::{Lease, Record};
-use cluster_manager::Engine;
-use cluster_manager::engine::LeaseSetup;
+use cluster_manager::internal::Engine;
+use cluster_manager::internal::engine::LeaseSetup;
 use cluster_types::Instant;
 
 use super::EngineWorld;
@@ -32,16 +32,29 @@ impl Leases {
     }
 }
 
-impl EngineWorld {
-    /// Sets what the lease of every node that is [started](Self::start) from now on begins with.
-    #[doc(hidden)]
-    pub fn set_lease_setup(&mut self, setup: LeaseSetup) {
+/// What the project's own tests need of [`EngineWorld`].
+pub trait EngineWorldInternals {
+    /// The engine of node `i`.
+    #[must_use]
+    fn engine(&self, i: usize) -> &Engine;
+
+    /// Sets what the lease of every node that is started from now on begins with.
+    fn set_lease_setup(&mut self, setup: LeaseSetup);
+
+    /// Gives the lease of node `i` an input.
+    fn change_lease(&mut self, i: usize, change: impl FnOnce(&mut Lease));
+}
+
+impl EngineWorldInternals for EngineWorld {
+    fn engine(&self, i: usize) -> &Engine {
+        &self.nodes[i].engine
+    }
+
+    fn set_lease_setup(&mut self, setup: LeaseSetup) {
         self.leases.setup = Some(setup);
     }
 
-    /// Gives the lease of node `i` an input.
-    #[doc(hidden)]
-    pub fn change_lease(&mut self, i: usize, change: impl FnOnce(&mut Lease)) {
+    fn change_lease(&mut self, i: usize, change: impl FnOnce(&mut Lease)) {
         self.nodes[i].engine.change_lease(self.now, change);
         self.dispatch(i);
     }

@@ -7,11 +7,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use cluster_gossip::Seal as _;
-use cluster_gossip::seal::{CertificateTag, Proof, statement_of, statement_of_vote};
-use cluster_gossip::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Request, Update, Vote};
-use cluster_types::seed::Rng;
-use cluster_types::{Claim, Incarnation, Life, NodeId, State};
+use cluster_gossip::internal::seal::{statement_of, statement_of_vote};
+use cluster_gossip::internal::wire::{Answer, Datagram, DatagramKind, DatagramWriter, Entry, Request, Update};
+use cluster_gossip::{CertificateTag, Proof, Seal as _, Vote};
+use cluster_types::{Claim, Incarnation, Life, NodeId, Rng, State};
 
 use super::{EngineWorld, SimEvent};
 

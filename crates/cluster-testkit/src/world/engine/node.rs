@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use cluster_failure::GapRule;
+use cluster_failure::internal::GapRule;
 use cluster_gossip::{PeerInfo, SharedNodeRegistry};
-use cluster_manager::Engine;
-use cluster_manager::engine::{HEARTBEAT, Output};
+use cluster_manager::internal::Engine;
+use cluster_manager::internal::engine::{HEARTBEAT, Output};
 use cluster_types::{Incarnation, Instant, NodeId};
 
 use super::SimEvent;

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cluster_gossip::Seal;
-use cluster_gossip::seal::{CertificateTag, Checked, Proof};
-use cluster_types::sync::Mutex;
+use cluster_gossip::{CertificateTag, Checked, Proof, Seal};
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{NodeId, Seed};
 
 use crate::world::hashing::Mixing;

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cluster_gossip::swim::Prejoined;
-use cluster_gossip::{SharedNodeRegistry, Swim};
-use cluster_manager::{Engine, JoinSeed};
+use cluster_gossip::{Prejoined, SharedNodeRegistry, Swim};
+use cluster_manager::JoinSeed;
+use cluster_manager::internal::Engine;
 use cluster_types::{Claim, Metadata, NodeId, Seed, State};
 
 use super::carry::Alarm;

@@ -4,7 +4,7 @@
 //! UDP and QUIC headers per datagram, and a packet of 75 bytes that acknowledges the last datagram of an exchange (one
 //! isolated ping and its answer take three packets).
 
-use cluster_gossip::wire::DatagramKind;
+use cluster_gossip::internal::wire::DatagramKind;
 
 /// The headers of one packet; also the length of an acknowledgement without payload.
 const PACKET: u64 = 75;

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_gossip::seal::PROOFS;
-use cluster_manager::engine::LEASES;
+use cluster_gossip::internal::seal::PROOFS;
+use cluster_manager::internal::engine::LEASES;
 use cluster_types::{Facts, Features};
 
 use super::EngineWorld;

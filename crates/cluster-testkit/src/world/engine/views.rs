@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cluster_gossip::SharedNodeRegistry;
-use cluster_gossip::views::{ViewBatcher, ViewChange};
+use cluster_gossip::internal::ViewBatcher;
+use cluster_gossip::{SharedNodeRegistry, ViewChange};
 use cluster_types::{Claim, Instant, NodeId};
 
 use super::EngineWorld;

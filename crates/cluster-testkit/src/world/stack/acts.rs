@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_manager::{Cluster, Metadata, WallClock};
+use cluster_manager::host::WallClock;
+use cluster_manager::{Cluster, Metadata};
 use cluster_pool::identity::Validity;
 
 use super::game::Game;
@@ -84,7 +85,7 @@ impl StackWorld {
             Validity { from_unix_s: now.saturating_sub(86_400), until_unix_s: now + valid_s.min(SPAN_MAX.as_secs()) };
         let credentials = self.issue(&self.hosts[i].name, validity);
         let running = self.hosts[i].running().and_then(Process::cluster);
-        let taken = running.map(|cluster| cluster.reload(&credentials));
+        let taken = running.map(|cluster| cluster.this_node().reload(&credentials));
         if let Some(Err(error)) = taken {
             self.troubles.add(format!("node {i} rejected its new certificate: {error}"));
         }
@@ -297,7 +298,7 @@ impl StackWorld {
     #[must_use]
     pub fn peer_reports(&self) -> Vec<String> {
         let of = |i: usize| {
-            let peers = self.process(i).cluster().map_or_else(Vec::new, |cluster| cluster.peers());
+            let peers = self.process(i).cluster().map_or_else(Vec::new, |cluster| cluster.links().peers());
             peers.into_iter().map(move |report| format!("of node {i}: {report}"))
         };
         self.running().into_iter().flat_map(of).collect()

@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use cluster_manager::{ClusterConfig, JoinSeed};
-use cluster_pool::identity::Validity;
-use cluster_pool::{Credentials, NodeSecret, display_chain};
+use cluster_pool::Credentials;
+use cluster_pool::identity::internal::{CredentialsInternals, display_chain};
+use cluster_pool::identity::{NodeSecret, Validity};
 use cluster_types::{NodeId, Seed};
 
 use super::traffic::{self, Talker};
@@ -99,7 +100,7 @@ impl StackWorld {
         let builder = machine.builder().router(router.unwrap_or_else(|e| panic!("one handler per channel: {e}")));
         let cluster =
             machine.start(builder).unwrap_or_else(|e| panic!("node {i} did not start: {}", display_chain(&e)));
-        seeds.extend(cluster.remembered());
+        seeds.extend(cluster.membership().remembered());
         let workload = process.workload.clone();
         let talker = self.config.traffic.map(|until| Talker {
             cluster: cluster.clone(),
@@ -112,7 +113,7 @@ impl StackWorld {
         process.application.spawn_here(async move {
             if !seeds.is_empty() {
                 // Each failed round is reported as an event. An error means that the node has stopped.
-                let _ = cluster.join_retrying(seeds).await;
+                let _ = cluster.membership().join_retrying(seeds).await;
             }
             if let Some(talker) = talker {
                 workload.spawn_here(talker.talk());

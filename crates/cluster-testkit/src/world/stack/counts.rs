@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_manager::Metrics;
+use cluster_manager::metrics::Metrics;
 use cluster_pool::Outcome;
 use cluster_pool::peer::NotSent;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 /// A node and the number of its run.
 pub(super) type Run = (usize, u64);

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{Channel, Cluster, Message, NodeId, Outcome, Peer};
-use cluster_pool::Received;
-use cluster_types::sync::Mutex;
+use cluster_manager::{Channel, Cluster, Message, NodeId, Outcome};
+use cluster_pool::{Peer, Received};
+use cluster_types::internal::sync::Mutex;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 

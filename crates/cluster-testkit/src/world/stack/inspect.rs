@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_manager::{Cluster, Delivery, Instant, NodeId, State};
-use cluster_pool::LinkClass;
-use cluster_types::{Life, Member};
+use cluster_manager::{Cluster, Delivery, NodeId, State};
+use cluster_pool::transport::LinkClass;
+use cluster_types::{Instant, Life, Member};
 
 use super::StackWorld;
-use crate::Trace;
 use crate::host::machine::Started;
 use crate::host::{Process, SimHost};
 use crate::net::NetStats;
 use crate::program::SimNode;
+use crate::trace::Trace;
 use crate::world::Reported;
 
 /// The idle timeout of connections, 30 s, with some slack.
@@ -164,7 +164,7 @@ impl StackWorld {
         let running: Vec<(usize, &Cluster)> = self.running().into_iter().filter_map(started).collect();
         for (i, cluster) in &running {
             for class in [LinkClass::Control, LinkClass::Data] {
-                let (links, open) = (cluster.links(class), cluster.open_links(class));
+                let (links, open) = (cluster.links().of_class(class), cluster.links().open(class));
                 // Clients connect over data links, but are not peers.
                 let with_clients = class == LinkClass::Data && !self.clients.is_empty();
                 if links.len() != open && !(with_clients && links.len() < open) {

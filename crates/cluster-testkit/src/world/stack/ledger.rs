@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::{Cluster, MessageError, NodeId, State};
-use cluster_pool::{Fate, Outcome, Priority, Ticket};
+use cluster_pool::peer::Priority;
+use cluster_pool::{Fate, Outcome, Ticket};
 use cluster_types::Life;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::time::Instant;
 
 use super::counts::{Counts, Run};

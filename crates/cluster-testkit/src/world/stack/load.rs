@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes};
 use cluster_manager::{Channel, Cluster, Message, NodeId};
 use cluster_pool::link::LinkStream;
-use cluster_pool::router::RouterBuilder;
-use cluster_pool::{HandlerError, Priority, ReadLimits, request_fn, stream_fn};
+use cluster_pool::peer::Priority;
+use cluster_pool::router::{ReadLimits, RouterBuilder};
+use cluster_pool::{HandlerError, request_fn, stream_fn};
 use futures_util::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster_manager::{JoinSeed, Resolver};
-use cluster_types::sync::Mutex;
+use cluster_manager::JoinSeed;
+use cluster_pool::resolver::Resolver;
+use cluster_types::internal::sync::Mutex;
 
 use super::StackWorld;
 use crate::reachable;

@@ -1,7 +1,8 @@
 //! Compares the metrics of the nodes with what the world counted, when a process ends and at the end of a run.
 
+use cluster_manager::internal::ClusterInternals;
 use cluster_manager::{Cluster, Delivery};
-use cluster_pool::LinkClass;
+use cluster_pool::transport::LinkClass;
 
 use super::StackWorld;
 use super::counts::Scrape;
@@ -43,7 +44,7 @@ impl StackWorld {
         }
         let places = value("cluster_pool_places").unwrap_or_default();
         let of_users = [LinkClass::Data, LinkClass::Private, LinkClass::Bulk];
-        let open: usize = of_users.iter().map(|class| cluster.open_links(*class)).sum();
+        let open: usize = of_users.iter().map(|class| cluster.links().open(*class)).sum();
         let open = open as u64;
         if places > open {
             wrong.push(format!("node {i} has {places} pool slots in use, but {open} connections are open"));

@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_manager::Cluster;
-use cluster_types::sync::Mutex;
+use cluster_manager::internal::ClusterInternals;
+use cluster_types::internal::sync::Mutex;
 use cluster_types::{Claim, Empty};
 
 use super::{SHUTDOWN_TIMEOUT, StackWorld};
@@ -200,8 +201,9 @@ impl StackWorld {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::StackConfig;
     use crate::program::system::system;
-    use crate::{StackConfig, World};
+    use crate::world::World;
 
     const S: Duration = Duration::from_secs(1);
 

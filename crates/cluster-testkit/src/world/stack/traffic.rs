@@ -9,9 +9,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_manager::{Channel, Cluster, Message, NodeId};
 use cluster_pool::link::LinkStream;
-use cluster_pool::router::RouterBuilder;
-use cluster_pool::{Context, DialError, PoolError, Priority, Received, StreamHandler, message_fn, request_fn};
-use cluster_types::seed::Rng;
+use cluster_pool::peer::Priority;
+use cluster_pool::pool::{DialError, PoolError};
+use cluster_pool::router::{RouterBuilder, StreamHandler};
+use cluster_pool::{Context, Received, message_fn, request_fn};
+use cluster_types::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster_manager::{Channel, Cluster, Router};
+use cluster_pool::Context;
 use cluster_pool::link::LinkStream;
-use cluster_pool::router::RouterBuilder;
-use cluster_pool::{Context, StreamHandler};
+use cluster_pool::router::{RouterBuilder, StreamHandler};
 use cluster_types::NodeId;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::reachable;

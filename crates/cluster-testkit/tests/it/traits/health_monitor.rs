@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use cluster_failure::FixedTimeout;
-use cluster_gossip::{HealthChecker, HealthConfig, Statement};
+use cluster_gossip::{HealthChecker, HealthConfig, SharedNodeRegistry, Statement};
 use cluster_manager::cluster::traits::{HealthMonitor, NodeRegistry};
-use cluster_manager::{EventKind, Instant, SharedNodeRegistry, State};
+use cluster_manager::{EventKind, State};
 use cluster_testkit::mocks::alive_member;
+use cluster_types::Instant;
 
 use super::name;
 

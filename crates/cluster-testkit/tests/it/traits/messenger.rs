@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use cluster_manager::cluster::traits::{Messenger, MessengerExt};
-use cluster_manager::{CallError, Channel, Cluster, Fate, MessageError, Outcome, Phase, Router, StreamingCall};
+use cluster_manager::shutdown::Phase;
+use cluster_manager::{CallError, Channel, Cluster, Fate, MessageError, Outcome, Router, StreamingCall};
 use cluster_testkit::TestNet;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use super::{Double, Note, TIMEOUT, bounded, name, two_nodes};
 

@@ -3,21 +3,25 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use cluster_gossip::SharedNodeRegistry;
 use cluster_manager::cluster::traits::{
     HealthMonitor, MemberWatch, Messenger, MessengerExt, NodeRegistry, Pool, RequesterExt,
 };
+use cluster_manager::shutdown::{Phase, ShutdownReport};
 use cluster_manager::{
-    CallError, Change, Cluster, Delivery, EventKind, Fate, HealthFault, Instant, Life, MemberInfo, MessageError,
-    Outcome, Phase, PkiError, Profile, Receipt, Reply, SharedNodeRegistry, ShutdownReport, Ticket, Watch,
+    CallError, Change, Cluster, Delivery, EventKind, Fate, Life, MemberInfo, MessageError, Outcome, Profile, Reply,
+    Ticket, Watch,
 };
-use cluster_pool::client::HostFailure;
-use cluster_pool::peer::{RejectReason, Unknown};
-use cluster_pool::{ClientError, DialError, PoolError, Rejected};
+use cluster_pool::client::{ClientError, HostFailure};
+use cluster_pool::identity::PkiError;
+use cluster_pool::peer::{Receipt, RejectReason, Rejected, Unknown};
+use cluster_pool::pool::{DialError, PoolError};
 use cluster_testkit::mocks::{
     MockCredentialsSource, MockHealthMonitor, MockMemberWatch, MockMessenger, MockNodeRegistry, MockPool,
     MockRequester, alive_member,
 };
 use cluster_testkit::{TestCluster, Wire};
+use cluster_types::{HealthFault, Instant};
 use futures_util::{FutureExt, StreamExt};
 
 use super::{Double, Note, TIMEOUT, name};

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use cluster_gossip::Statement;
+use cluster_gossip::{SharedNodeRegistry, Statement};
 use cluster_manager::cluster::traits::NodeRegistry;
-use cluster_manager::{Delivery, EventKind, Instant, Member, SharedNodeRegistry, State};
+use cluster_manager::{Delivery, EventKind, State};
 use cluster_testkit::TestNet;
 use cluster_testkit::mocks::alive_member;
+use cluster_types::{Instant, Member};
 
 use super::{TIMEOUT, bounded, name, two_nodes};
 

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use cluster_manager::Router;
 use cluster_manager::cluster::traits::{Pool, RequesterExt};
-use cluster_pool::{CloseCode, LinkClass, PoolConfig, PoolError};
-use cluster_testkit::{LinkModel, TestCluster, Wire};
+use cluster_pool::PoolConfig;
+use cluster_pool::pool::PoolError;
+use cluster_pool::transport::{CloseCode, LinkClass};
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::{TestCluster, Wire};
 
 use super::{Double, TIMEOUT};
 

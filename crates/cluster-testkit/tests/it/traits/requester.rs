@@ -5,9 +5,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use cluster_manager::cluster::traits::{Pool, Requester, RequesterExt};
 use cluster_manager::{
-    CallError, Channel, ConnectionConfig, Fate, HandlerError, Life, OrderKey, PeerError, Request, Router, request_fn,
+    CallError, Channel, ConnectionConfig, Fate, HandlerError, Life, OrderKey, Request, Router, request_fn,
 };
-use cluster_pool::{ClientError, Own, PoolConfig};
+use cluster_pool::client::ClientError;
+use cluster_pool::peer::PeerError;
+use cluster_pool::{Own, PoolConfig};
 use cluster_testkit::{TestCluster, TestNet, Wire};
 use tokio::time::Instant;
 

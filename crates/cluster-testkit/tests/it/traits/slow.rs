@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_manager::cluster::traits::{Messenger, MessengerExt, Requester, RequesterExt};
-use cluster_manager::{CallError, Life, MessageError, Outcome, Reply, ShutdownReport, Ticket};
-use cluster_pool::PeerError;
+use cluster_manager::shutdown::ShutdownReport;
+use cluster_manager::{CallError, Life, MessageError, Outcome, Reply, Ticket};
+use cluster_pool::peer::PeerError;
 use cluster_testkit::mocks::{MockMessenger, MockRequester, SlowMessenger, SlowRequester};
 use futures_util::FutureExt;
 use futures_util::future::join_all;

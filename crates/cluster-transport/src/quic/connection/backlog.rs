@@ -22,7 +22,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use quinn::AsyncTimer;
 
 use super::carrier::{Carrier, Carriers};

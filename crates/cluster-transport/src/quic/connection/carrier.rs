@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use futures_util::future::{AbortHandle, abortable};
 use quinn::{Runtime, VarInt};
 use tokio::sync::OwnedSemaphorePermit;

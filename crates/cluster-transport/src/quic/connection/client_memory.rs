@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::Instant;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 /// The memory of one name, in windows of a stream: as much again as its connections have by default.
 const WINDOWS: u64 = 32;

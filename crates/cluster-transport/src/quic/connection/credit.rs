@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, BufMut, BytesMut};
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quinn::{SendStream, StreamId};

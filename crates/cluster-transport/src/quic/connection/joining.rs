@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
 use bytes::{Buf, Bytes};
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use futures_util::FutureExt;
 use futures_util::task::AtomicWaker;
 use quinn::{SendStream, StreamId, VarInt, WriteError};

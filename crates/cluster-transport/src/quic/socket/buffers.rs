@@ -11,7 +11,6 @@ use tokio::time::Instant;
 /// What it has cost that the system granted smaller buffers than were asked for. Each count is a total, and is 0
 /// once it has not been seen to grow for a minute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[doc(hidden)]
 pub struct BufferShortage {
     /// Received packets that were dropped.
     pub dropped: u64,

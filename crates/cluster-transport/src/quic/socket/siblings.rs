@@ -12,7 +12,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use socket2::SockRef;
 use tokio::runtime::Handle;
 use tokio::time::Instant;

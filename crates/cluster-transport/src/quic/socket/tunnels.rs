@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Context;
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use futures_util::task::AtomicWaker;
 use quinn::udp::{RecvMeta, Transmit};
 use tokio::sync::mpsc;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_identity::{Authority, Validity};
-use cluster_testkit::net::{Group, Latency, SimNet};
-use cluster_testkit::{LinkModel, Trace};
+use cluster_testkit::net::{Group, Latency, LinkModel, SimNet};
+use cluster_testkit::play::Trace;
 use cluster_types::Seed;
 use futures_util::future::join_all;
 use quinn::{ClientConfig, ConnectionId};

@@ -9,7 +9,7 @@ use campaign_support::world::Failure;
 use cluster_durable::store::Tables;
 use cluster_durable::{Durable, Entity, Settings, Turn};
 use cluster_manager::{Channel, HandlerError, Roster};
-use cluster_testkit::world::name_of;
+use cluster_testkit::internal::name_of;
 use cluster_testkit::{SimNode, SimStore};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;

@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use campaign_support::world::{Failure, S};
+use cluster_durable::internal::holders;
 use cluster_durable::store::Tables;
-use cluster_manager::types::seed::Rng;
+use cluster_manager::types::Rng;
 use cluster_testkit::{Nemesis, SimStore};
 use tokio::time::Instant;
 
@@ -78,7 +79,7 @@ pub(super) async fn watching(nemesis: &Nemesis, run: impl Future<Output = Result
         let mut holdings = Holdings::default();
         loop {
             nemesis.sleep(S).await;
-            holdings.update(nemesis.shared::<SimStore<Tables>>().inspect(Tables::holders));
+            holdings.update(nemesis.shared::<SimStore<Tables>>().inspect(holders));
             holdings.check(&connections(nemesis))?;
         }
     };

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use campaign_support::world::{Failure, NODES, S, TIMEOUT, World};
 use cluster_durable::store::Tables;
-use cluster_manager::ProblemKind;
-use cluster_manager::types::seed::Rng;
+use cluster_manager::health::ProblemKind;
+use cluster_manager::types::Rng;
 use cluster_testkit::{Act, Nemesis, SimNode, SimStore, StoreFault};
 
 use super::process::SHARDS;

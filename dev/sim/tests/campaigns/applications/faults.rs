@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use cluster_testkit::net::PathFault;
-use cluster_testkit::{Act, LinkModel};
-use cluster_types::seed::Rng;
+use cluster_testkit::Act;
+use cluster_testkit::net::LinkModel;
+use cluster_testkit::scenario::PathFault;
+use cluster_types::Rng;
 
 use super::model::SECOND;
 use crate::drawing::{pick, up_to};

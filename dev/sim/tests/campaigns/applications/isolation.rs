@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use cluster_manager::{Channel, Message, OrderKey, Priority, Request, message_fn, request_fn};
-use cluster_testkit::net::Bandwidth;
-use cluster_testkit::{LinkModel, SimNode};
+use cluster_testkit::SimNode;
+use cluster_testkit::net::{Bandwidth, LinkModel};
 use futures_util::future::join_all;
 use tokio::time::{sleep, sleep_until, timeout};
 

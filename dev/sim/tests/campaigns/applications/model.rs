@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use cluster_manager::Channel;
 use cluster_testkit::Act;
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
+use cluster_types::{Rng, Seed};
 
 use super::faults;
 use crate::drawing::{pick, up_to};

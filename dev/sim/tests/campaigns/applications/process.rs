@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use cluster_manager::{
-    HandlerError, Message, MessageError, NodeId, OrderKey, Outcome, PeerError, Request, Router, message_fn, request_fn,
+    HandlerError, Message, MessageError, NodeId, OrderKey, Outcome, Request, Router, message_fn, request_fn,
 };
-use cluster_pool::CloseCode;
-use cluster_pool::peer::NotSent;
+use cluster_pool::peer::{NotSent, PeerError};
+use cluster_pool::transport::CloseCode;
 use cluster_testkit::SimNode;
 use cluster_types::Seed;
 use futures_util::future::{FutureExt, join_all};

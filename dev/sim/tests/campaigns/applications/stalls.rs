@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_manager::{Stall, StallKind};
+use cluster_pool::router::{Stall, StallKind};
 use cluster_testkit::SimNode;
 
 use super::ledger::{Ledger, STALLS};

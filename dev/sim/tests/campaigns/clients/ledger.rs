@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use cluster_pool::{Fate, Retry};
+use cluster_pool::Fate;
+use cluster_pool::client::Retry;
 use tokio::time::Instant;
 
 use super::plan::{CALL_MAX, Fault, Kind, Plan, SECOND, SERVICE_TIME};

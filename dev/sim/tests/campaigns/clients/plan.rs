@@ -3,10 +3,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use cluster_pool::{Policy, Retry, RetryBudget};
-use cluster_testkit::{Act, LinkModel};
-use cluster_types::Seed;
-use cluster_types::seed::Rng;
+use cluster_pool::RetryBudget;
+use cluster_pool::client::{Policy, Retry};
+use cluster_testkit::Act;
+use cluster_testkit::net::LinkModel;
+use cluster_types::{Rng, Seed};
 
 use crate::drawing::{pick, up_to};
 

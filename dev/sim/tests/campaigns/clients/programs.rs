@@ -4,11 +4,12 @@ use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
 use cluster_manager::follow_members;
+use cluster_pool::identity::Revocations;
 use cluster_pool::{
-    Channel, ConnectionConfig, ConnectionManager, Fate, HandlerError, ManagedConnection, Request, Revocations, Router,
+    Channel, ConnectionConfig, ConnectionManager, Fate, HandlerError, ManagedConnection, Request, Router,
     typed_request_fn,
 };
-use cluster_testkit::world::index_of;
+use cluster_testkit::internal::index_of;
 use cluster_testkit::{SimClient, SimNode};
 use cluster_types::Seed;
 use tokio::sync::Semaphore;
@@ -37,9 +38,9 @@ pub(super) async fn serve(node: SimNode) -> Ended {
     for fault in ledger.plan.faults_of(server).filter(|fault| fault.kind == Kind::RefusesDials) {
         let clients = Vec::from_iter((0..ledger.plan.clients.len()).map(|client| format!("client/client{client}")));
         ledger.sleep_until(fault.during.start).await;
-        cluster.revoke(clients.join("\n").parse()?);
+        cluster.this_node().revoke(clients.join("\n").parse()?);
         ledger.sleep_until(fault.during.end).await;
-        cluster.revoke(Revocations::none());
+        cluster.this_node().revoke(Revocations::none());
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use campaign_support::world::S;
-use cluster_manager::types::seed::Rng;
+use cluster_manager::types::Rng;
 use cluster_shards::Shards;
 use cluster_testkit::{Act, Nemesis, StoreFault};
 use futures_util::future::try_join_all;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use campaign_support::world::{Failure, S};
 use cluster_manager::{Channel, Fate, HandlerError, Roster, TypedRequest};
 use cluster_shards::{Service, Shard, ShardError, Shards};
-use cluster_testkit::world::name_of;
+use cluster_testkit::internal::name_of;
 use cluster_testkit::{SimNode, SimStore};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};

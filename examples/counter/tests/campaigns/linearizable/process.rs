@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use campaign_support::history::History;
 use campaign_support::world::{CALLS_PER_SECOND, Failure, S, TIMEOUT, World, start, with};
-use cluster_manager::types::seed::Rng;
+use cluster_manager::types::Rng;
 use cluster_shards::Shards;
 use cluster_testkit::SimNode;
 use counter::store::{Counts, Database, Store};

@@ -10,7 +10,7 @@ use cluster_manager::{Cluster, Pki, Profile};
 use cluster_raft::openraft::Config;
 use cluster_raft::openraft::async_runtime::WatchReceiver;
 use cluster_raft::{Encoding, RaftId};
-use cluster_testkit::lan::Lan;
+use cluster_testkit::internal::lan::Lan;
 use futures_util::future::try_join_all;
 use outside_tools::stage::{TIMEOUT, checked, until};
 use outside_tools::wait::{self, bounded, ensure};

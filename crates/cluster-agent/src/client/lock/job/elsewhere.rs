@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use cluster_admin::failure::Failure;
-use cluster_admin::signals::{HangUp, Stop};
+use cluster_admin::internal::failure::Failure;
+use cluster_admin::internal::signals::{HangUp, Stop};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 

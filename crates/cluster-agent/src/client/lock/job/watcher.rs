@@ -5,7 +5,7 @@
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, ExitCode};
 
-use cluster_admin::failure::Failure;
+use cluster_admin::internal::failure::Failure;
 use nix::errno::Errno;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal, kill, raise};
@@ -72,7 +72,7 @@ async fn relay() -> Result<ExitCode, Failure> {
 /// Ends this process by SIGINT, because bash goes on with its script after any exit code. Returns if the signal is
 /// ignored, as it is for the first process of a container.
 pub(crate) fn raise_interrupt() {
-    cluster_admin::logging::finish();
+    cluster_admin::internal::logging::finish();
     // The caller falls back on an exit code.
     let _ = SigSet::from(Signal::SIGINT).thread_unblock().and_then(|()| raise(Signal::SIGINT));
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_testkit::lan::{Lan, run};
+use cluster_testkit::internal::lan::{Lan, run};
 use fastrand::Rng;
 use rustix::process::Signal;
 

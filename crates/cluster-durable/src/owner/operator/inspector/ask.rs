@@ -7,8 +7,8 @@
 //! with the group, the key, the id and the operator, but without the request's content. The operator is the name in the
 //! client's certificate, or else the local socket or address that was used.
 
-use cluster_manager::layers::LayerError;
-use cluster_manager::pool::display_chain;
+use cluster_manager::internal::layers::LayerError;
+use cluster_manager::pool::identity::internal::display_chain;
 use serde_json::{Value, json};
 
 use super::parameters::Parameters;

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_manager::Fate;
-use cluster_manager::layers::LayerError;
-use cluster_manager::pool::display_chain;
+use cluster_manager::internal::layers::LayerError;
+use cluster_manager::pool::identity::internal::display_chain;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 

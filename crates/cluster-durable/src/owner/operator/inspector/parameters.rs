@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cluster_manager::layers::LayerError;
+use cluster_manager::internal::layers::LayerError;
 use serde_json::Value;
 
 use crate::encoding::format;

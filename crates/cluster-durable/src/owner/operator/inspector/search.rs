@@ -6,7 +6,7 @@
 //!
 //! States have no index, so a search reads the group's states until it has found a page of keys.
 
-use cluster_manager::layers::LayerError;
+use cluster_manager::internal::layers::LayerError;
 use serde_json::Value;
 
 use super::from_store;

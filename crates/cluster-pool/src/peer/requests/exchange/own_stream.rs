@@ -6,8 +6,8 @@
 //! fit into those asks for its admission, and sends the rest once the server has given that.
 
 use bytes::{Buf, Bytes, BytesMut};
-use cluster_transport::transport::CloseCode;
-use cluster_types::envelope::HEADER_LEN;
+use cluster_transport::CloseCode;
+use cluster_types::internal::envelope::HEADER_LEN;
 use futures_util::FutureExt as _;
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Instant;
 
 use bytes::{Buf, BytesMut};
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use futures_util::task::AtomicWaker;
 use quinn::{ReadError, RecvStream, VarInt};
 use tokio::io::ReadBuf;

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use crate::quic::connection::credit::{Claim, Credit, START_LEN};
 

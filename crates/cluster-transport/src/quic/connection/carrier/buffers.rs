@@ -1,6 +1,6 @@
 //! The buffers of long records are used again, because the allocator would return them to the system in between.
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 
 use super::record::{HEAD_LEN, LEN_MAX};
 

@@ -6,7 +6,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use cluster_identity::crypto::hmac;
+use cluster_identity::internal::hmac;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::secrets::{LinkId, Secrets};

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BufMut;
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use quinn::{AsyncTimer, Runtime};
 use tokio::io::AsyncReadExt;
 

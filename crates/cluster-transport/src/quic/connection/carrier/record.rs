@@ -115,7 +115,6 @@ fn key_of_tests() -> Box<dyn PacketKey> {
 
 /// The check of the fuzzer and of its test. Returns whether the bytes are one record under a key and an IV of all 1.
 /// Their front is also sealed as a payload, and must come back.
-#[doc(hidden)]
 #[must_use]
 pub fn check_record(bytes: &[u8]) -> bool {
     let key = key_of_tests();

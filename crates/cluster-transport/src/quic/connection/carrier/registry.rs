@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use std::{fmt, io};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use quinn::Runtime;
 use rustls::crypto::CryptoProvider;
 use rustls::quic::Algorithm;

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use cluster_identity::crypto::hmac;
+use cluster_identity::internal::hmac;
 use rustls::CipherSuite;
 use rustls::crypto::CryptoProvider;
 use rustls::quic::{Algorithm, PacketKey};

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
-use cluster_types::sync::Mutex;
+use cluster_types::internal::sync::Mutex;
 use quinn::Runtime;
 
 use super::buffers::Buffers;

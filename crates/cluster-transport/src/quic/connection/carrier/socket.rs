@@ -14,7 +14,6 @@ use crate::quic::binding;
 use crate::quic::socket::NodeSocket;
 
 /// One connection.
-#[doc(hidden)]
 pub trait CarrierSocket: AsyncRead + AsyncWrite + Send + Unpin {
     /// This side's address and the peer's, as this side sees them.
     fn ends(&self) -> io::Result<(SocketAddr, SocketAddr)>;
@@ -29,7 +28,6 @@ pub trait CarrierSocket: AsyncRead + AsyncWrite + Send + Unpin {
 }
 
 /// Makes connections.
-#[doc(hidden)]
 #[async_trait]
 pub trait CarrierNetwork: Send + Sync + fmt::Debug {
     /// It need not give up by itself.

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use super::{Tunnels, canonical};
 
 /// The first bytes, in both directions, of a connection that carries packets.
-#[doc(hidden)]
 pub const MAGIC: [u8; 8] = *b"over-tcp";
 
 /// No QUIC packet is shorter (RFC 9000, 10.3).
@@ -205,7 +204,6 @@ fn write_packet(out: &mut Vec<u8>, packet: &[u8]) {
 }
 
 /// The check of the fuzzer and of its test. Returns whether the bytes are whole packets of a tunnel.
-#[doc(hidden)]
 #[must_use]
 pub fn check_tunnel(bytes: &[u8]) -> bool {
     let (mut rest, mut written) = (bytes, Vec::new());

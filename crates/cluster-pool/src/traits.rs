@@ -10,7 +10,7 @@
 //! A call through a trait boxes its future. The types' own methods do not use the traits.
 //!
 //! ```
-//! use cluster_pool::calls::traits::{Requester, RequesterExt};
+//! use cluster_pool::traits::{Requester, RequesterExt};
 //! use cluster_pool::types::Life;
 //! use cluster_pool::{CallError, Channel, Own, Router, TypedRequest};
 //! use std::time::Duration;
@@ -49,12 +49,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-use super::caller::UntypedCall;
-use super::error::CallError;
-use super::{CallHalves, StreamingCall};
+use crate::calls::error::CallError;
+use crate::calls::{CallHalves, StreamingCall, UntypedCall};
 use crate::client::{ConnectionManager, Need, Retry, RetryError};
 use crate::flow::read_budget::MESSAGE_LEN_MAX;
 use crate::handler::context::{inherit_deadline, inherit_optional_deadline, inherit_trace};
+use crate::message::stream_options::StreamOptionsInternals;
 use crate::message::{Channel, Request, StreamOptions};
 use crate::peer::requests::exchange::exchange;
 use crate::peer::requests::streams::StreamRequest;

@@ -1,0 +1,5 @@
+//! What only the project's own crates and tests need. It is exempt from semver.
+
+pub mod fuzzing {
+    pub use crate::fuzzing::request;
+}
