@@ -55,10 +55,9 @@ macro_rules! calls_its_own_methods {
 
 /// The program's module `traits` comes through a glob too, so it would not shadow one of the library's.
 #[expect(unused_imports, reason = "the test is that they bring in nothing that the program uses")]
-mod with_the_manager_and_the_pool {
+mod with_the_manager {
     use cluster_manager::prelude::*;
     use cluster_manager::*;
-    use cluster_pool::*;
 
     use super::program::*;
     use traits::*;
@@ -66,9 +65,10 @@ mod with_the_manager_and_the_pool {
     calls_its_own_methods!();
 }
 
-#[expect(unused_imports, reason = "the test is that it brings in nothing that the program uses")]
-mod with_gossip {
+#[expect(unused_imports, reason = "the test is that they bring in nothing that the program uses")]
+mod with_gossip_and_the_pool {
     use cluster_gossip::*;
+    use cluster_pool::*;
 
     use super::program::traits;
     use traits::*;
