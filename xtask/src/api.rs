@@ -20,13 +20,12 @@ pub(crate) fn run(root: &Path) -> Outcome {
     let libraries: Vec<Value> = tidy::packages(root)?.into_iter().filter(is_published_library).collect();
     let json = rustdoc::run(root)?;
     let docs = Docs::read(&json, libraries.iter().map(crate_name))?;
-    let mut findings: Vec<String> = hidden::findings(&docs, &examples::in_files(root)?)?.into_iter().collect();
+    let mut findings: Vec<String> = hidden::findings(&docs, &examples::in_files(root)?).into_iter().collect();
     for package in &libraries {
         let name = crate_name(package);
         let faults = front_page::check(docs.root(&name).map_or("", Item::docs), features(package));
         findings.extend(faults.iter().map(|fault| format!("the front page of {name} {fault}")));
-        let shown_elsewhere = hidden::shown_elsewhere(&docs, &name);
-        let listing = snapshot::listing(&json.join(format!("{name}.json")), &shown_elsewhere, features(package))?;
+        let listing = snapshot::listing(&json.join(format!("{name}.json")), features(package))?;
         if !snapshot::matches(&name, &listing) {
             findings.push(format!("the public API of {name} differs from its snapshot"));
         }

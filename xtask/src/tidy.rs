@@ -1,4 +1,4 @@
-//! What the compiler does not check: the dependency rule, imports and cycles among modules, file headers; that
+//! What the compiler does not check: the dependency rule, imports and cycles among modules, file headers, hidden items; that
 //! guarantees name tests that run and commands that exist; that every snapshot belongs to a test, and that links, paths
 //! and the code map lead to files and headings, and that excerpts match their programs.
 
@@ -10,6 +10,7 @@ mod deps;
 mod excerpts;
 mod files;
 mod guarantees;
+mod hidden;
 mod imports;
 mod links;
 mod paths;
@@ -70,6 +71,7 @@ fn check(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(circles::check(&sources));
     findings.extend(imports::check(&sources));
     findings.extend(files::check(&sources));
+    findings.extend(hidden::check(&sources));
     findings.extend(selects::check(&sources));
     findings.extend(watches::check(&sources));
     findings.extend(causes::check(&sources));

@@ -28,7 +28,7 @@ pub(super) struct Export<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Item<'a> {
     within: &'a Crate,
-    pub(super) json: &'a Value,
+    json: &'a Value,
 }
 
 impl Docs {

@@ -8,34 +8,23 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use serde_json::Value;
 
 use super::docs::{Docs, Item};
-use super::examples::{self, Example, Names};
-use crate::Outcome;
+use super::examples::{self, Example};
 
 /// A line for each place and each hidden item that it names.
-pub(super) fn findings(docs: &Docs, programs: &[Example]) -> Result<BTreeSet<String>, String> {
+pub(super) fn findings(docs: &Docs, programs: &[Example]) -> BTreeSet<String> {
     let shown: BTreeMap<&str, _> = docs.roots().map(|root| (root.name(), shown_by(docs, root))).collect();
-    let hidden_members = hidden_members(shown.values().flat_map(HashMap::keys).copied());
-    let mut search = Search { docs, hidden_members, findings: BTreeSet::new() };
+    let mut search = Search { docs, findings: BTreeSet::new() };
     for root in docs.roots() {
         let at_hand = root.dependencies().chain([root.name()]).filter_map(|name| shown.get(name));
         let known = at_hand.flat_map(HashMap::keys).copied().collect();
         for (item, path) in &shown[root.name()] {
-            search.page(path, *item, &known)?;
+            search.page(path, *item, &known);
         }
     }
     for program in programs {
-        search.example(program)?;
+        search.example(program);
     }
-    Ok(search.findings)
-}
-
-/// The items of a crate that only another crate shows, as its re-exports.
-pub(super) fn shown_elsewhere<'a>(docs: &'a Docs, name: &str) -> Vec<Item<'a>> {
-    let own = docs.root(name).map(|root| shown_by(docs, root)).unwrap_or_default();
-    let shown: HashSet<Item<'_>> = docs.roots().flat_map(|root| shown_by(docs, root).into_keys()).collect();
-    let mut items: Vec<_> = shown.into_iter().filter(|it| it.crate_name() == name && !own.contains_key(it)).collect();
-    items.sort_by_key(|item| item.name());
-    items
+    search.findings
 }
 
 /// The items that have a page in a crate's docs, each with its shortest path.
@@ -53,47 +42,25 @@ fn shown_by<'a>(docs: &'a Docs, root: Item<'a>) -> HashMap<Item<'a>, String> {
     shown
 }
 
-/// The hidden methods and fields of these items that can be told by name, because no visible one shares it.
-fn hidden_members<'a>(items: impl Iterator<Item = Item<'a>>) -> Vec<Item<'a>> {
-    let members = Vec::from_iter(items.flat_map(members));
-    let visible: HashSet<&str> = members.iter().filter(|(_, hidden)| !hidden).map(|(item, _)| item.name()).collect();
-    members.into_iter().map(|(item, _)| item).filter(|item| !visible.contains(item.name())).collect()
-}
-
-/// The fields, variants and associated items of an item, and whether each is hidden.
-fn members(item: Item<'_>) -> Vec<(Item<'_>, bool)> {
-    let mut members = Vec::new();
-    for part in item.parts() {
-        if part.kind() == "impl" {
-            members.extend(part.parts().map(|member| (member, part.is_hidden() || member.is_hidden())));
-        } else {
-            members.push((part, part.is_hidden()));
-        }
-    }
-    members
-}
-
 struct Search<'a> {
     docs: &'a Docs,
-    hidden_members: Vec<Item<'a>>,
     findings: BTreeSet<String>,
 }
 
 impl<'a> Search<'a> {
     /// Reads the page of an item, with all its visible parts.
-    fn page(&mut self, place: &str, item: Item<'a>, known: &HashSet<Item<'a>>) -> Outcome {
+    fn page(&mut self, place: &str, item: Item<'a>, known: &HashSet<Item<'a>>) {
         for (name, _) in self.unknown(item, item.inner(), known) {
             self.report(&format!("{place} names {name}"));
         }
         for example in examples::in_docs(place, item.docs()) {
-            self.example(&example)?;
+            self.example(&example);
         }
         for part in item.parts() {
             if !part.is_hidden() && !self.is_left_out(part, known) {
-                self.page(format!("{place}::{}", part.name()).trim_end_matches("::"), part, known)?;
+                self.page(format!("{place}::{}", part.name()).trim_end_matches("::"), part, known);
             }
         }
-        Ok(())
     }
 
     /// rustdoc leaves out an `impl` whose first line names a hidden item of the same crate.
@@ -121,35 +88,10 @@ impl<'a> Search<'a> {
         unknown
     }
 
-    fn example(&mut self, example: &Example) -> Outcome {
-        let names = Names::of(example)?;
-        let mut hidden = Vec::from_iter(names.paths().iter().flat_map(|path| self.hidden_on(path)));
-        let members = self.hidden_members.iter().filter(|member| names.members.contains(member.name()));
-        hidden.extend(members.map(|member| format!(".{}", member.name())));
-        for name in hidden {
-            self.report(&format!("an example in {} names {name}", example.place));
+    fn example(&mut self, example: &Example) {
+        if example.code.contains("::internal") || example.code.contains("internal::") {
+            self.report(&format!("an example in {} names the module `internal`", example.place));
         }
-        Ok(())
-    }
-
-    /// The steps of a path, from the first hidden one on.
-    fn hidden_on(&self, path: &[String]) -> Vec<String> {
-        let mut hidden = Vec::new();
-        let Some(mut item) = self.docs.root(&path[0]) else { return hidden };
-        for (step, name) in path.iter().enumerate().skip(1) {
-            let exports = self.docs.exports(item).into_iter().filter(|export| export.name == name);
-            let exports = exports.filter_map(|export| Some((export.item?, export.is_hidden)));
-            let found = exports.chain(members(item).into_iter().filter(|(member, _)| member.name() == name));
-            // A module and a function may share a name.
-            let is_last = step + 1 == path.len();
-            let best = found.min_by_key(|(item, is_hidden)| (!is_last && item.kind() != "module", *is_hidden));
-            let Some((next, is_hidden)) = best else { break };
-            if is_hidden || (!hidden.is_empty() && item.kind() == "module") {
-                hidden.push(path[..=step].join("::"));
-            }
-            item = next;
-        }
-        hidden
     }
 
     fn report(&mut self, finding: &str) {

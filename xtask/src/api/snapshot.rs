@@ -7,7 +7,7 @@ use std::{fs, panic};
 
 use serde_json::Value;
 
-use super::docs::{self, Item};
+use super::docs;
 
 /// Auto traits that a program relies on. Nearly every type has them, so only their absence is listed.
 const EXPECTED: [&str; 3] = ["Send", "Sync", "Unpin"];
@@ -16,13 +16,8 @@ const EXPECTED: [&str; 3] = ["Send", "Sync", "Unpin"];
 const INCIDENTAL: [&str; 5] = ["Freeze", "RefUnwindSafe", "StructuralPartialEq", "UnsafeUnpin", "UnwindSafe"];
 
 /// A line for each feature, and for each item that rustdoc shows. `json` is rustdoc's output, with the hidden items.
-/// Those that another crate shows are listed as if they were at the root.
-pub(super) fn listing<'a>(
-    json: &Path,
-    shown_elsewhere: &[Item<'_>],
-    features: impl Iterator<Item = &'a str>,
-) -> Result<String, String> {
-    let items = items(json, shown_elsewhere).map_err(|error| format!("{}: {error}", json.display()))?;
+pub(super) fn listing<'a>(json: &Path, features: impl Iterator<Item = &'a str>) -> Result<String, String> {
+    let items = items(json).map_err(|error| format!("{}: {error}", json.display()))?;
     let mut features: Vec<String> = features.map(|feature| format!("feature {feature}")).collect();
     features.sort();
     Ok([features, items].concat().join("\n"))
@@ -38,13 +33,12 @@ pub(super) fn matches(name: &str, listing: &str) -> bool {
     panic::catch_unwind(compare).is_ok()
 }
 
-fn items(json: &Path, shown_elsewhere: &[Item<'_>]) -> Result<Vec<String>, Box<dyn Error>> {
+fn items(json: &Path) -> Result<Vec<String>, Box<dyn Error>> {
     let mut json: Value = serde_json::from_slice(&fs::read(json)?)?;
-    let root = json["root"].to_string();
-    let exports = json["index"][root]["inner"]["module"]["items"].as_array_mut().ok_or("it has no root")?;
-    exports.extend(shown_elsewhere.iter().map(|item| item.json["id"].clone()));
+    let internal = exported_by_hidden_modules(&json["index"]);
     let index = json["index"].as_object_mut().ok_or("it has no index")?;
     index.retain(|_, item| !docs::is_hidden(item) && !is_of_mockall(item) && !says_nothing(&item["inner"]["impl"]));
+    index.retain(|_, item| !internal.contains(&item["inner"]["impl"]["trait"]["id"]));
 
     let shown = tempfile::NamedTempFile::new()?;
     fs::write(&shown, json.to_string())?;
@@ -65,6 +59,13 @@ fn items(json: &Path, shown_elsewhere: &[Item<'_>]) -> Result<Vec<String>, Box<d
         }
     }
     Ok(lines)
+}
+
+/// The ids of what a crate re-exports from `internal`. rustdoc does not show who implements such a trait.
+fn exported_by_hidden_modules(index: &Value) -> Vec<Value> {
+    let hidden = index.as_object().into_iter().flat_map(|items| items.values()).filter(|item| docs::is_hidden(item));
+    let entries = hidden.filter_map(|item| item["inner"]["module"]["items"].as_array()).flatten();
+    entries.filter_map(|id| index[id.to_string()].pointer("/inner/use/id")).cloned().collect()
 }
 
 /// mockall's types of expectations follow from the trait, and would be a tenth of all lines.

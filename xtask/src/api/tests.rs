@@ -46,7 +46,7 @@ fn run_rustdoc(fabric: &str, below: Option<&str>) -> TempDir {
 }
 
 fn listing(fabric: &str) -> String {
-    snapshot::listing(&run_rustdoc(fabric, None).path().join("doc/fabric.json"), &[], ["fast"].into_iter()).unwrap()
+    snapshot::listing(&run_rustdoc(fabric, None).path().join("doc/fabric.json"), ["fast"].into_iter()).unwrap()
 }
 
 fn listing_with(from: &str, to: &str) -> String {
@@ -77,18 +77,6 @@ fn a_change_that_can_break_a_program_changes_the_listing() {
 }
 
 #[test]
-fn a_hidden_item_is_listed_with_its_members_if_another_crate_shows_it() {
-    let below =
-        "#[doc(hidden)] pub mod keys { pub struct Batch; impl Batch { pub fn set(&self) {} } pub struct Store; }";
-    let dir = run_rustdoc("pub use below::keys::Batch;", Some(below));
-    let json = dir.path().join("doc");
-    let docs = Docs::read(&json, ["below", "fabric"].map(str::to_owned).into_iter()).unwrap();
-    let shown = hidden::shown_elsewhere(&docs, "below");
-    let listing = snapshot::listing(&json.join("below.json"), &shown, [].into_iter()).unwrap();
-    assert!(listing.contains("Batch::set(&self)") && !listing.contains("Store"), "{listing}");
-}
-
-#[test]
 fn private_and_hidden_items_leave_the_listing_as_it_is() {
     let before = listing(CRATE);
     for (from, to) in [
@@ -96,6 +84,11 @@ fn private_and_hidden_items_leave_the_listing_as_it_is() {
         ("name: String", "name: std::sync::Arc<dyn Fn() + Send + Sync>"),
         ("pub fn join", "#[doc(hidden)] pub fn peek(&self) {} fn own(&self) {} pub fn join"),
         ("pub trait", "#[doc(hidden)] pub mod internal { pub struct Driver; } pub trait"),
+        (
+            "pub trait",
+            "#[doc(hidden)] pub mod internal { pub use crate::own::Peek; }
+             mod own { pub trait Peek { fn peek(&self) {} } impl Peek for crate::Node {} } pub trait",
+        ),
     ] {
         assert_eq!(listing_with(from, to), before, "{from} -> {to}");
     }

@@ -19,7 +19,7 @@ const HIDING: &str = "
 #[track_caller]
 fn check(docs: &Docs, expected: &[&str]) {
     let expected = expected.iter().map(|finding| format!("{finding}, which rustdoc does not show"));
-    assert_eq!(findings(docs, &[]).unwrap(), expected.collect());
+    assert_eq!(findings(docs, &[]), expected.collect());
 }
 
 #[test]
@@ -75,30 +75,25 @@ fn a_page_in_the_crate_above_does_not_help_the_crate_below() {
 
 #[test]
 fn examples_are_read_on_front_pages_and_visible_items() {
-    let example = r#"[doc = "`fabric::Bound`\n```\nfabric::Marked;\n```\n```text\nfabric::Bound\n```"]"#;
-    let code = format!(
-        "#!{example} {HIDING} impl Open {{ #{example} pub fn f() {{}} #{example} #[doc(hidden)] pub fn g() {{}} }}"
-    );
-    let expected = ["an example in fabric names fabric::Marked", "an example in fabric::Open::f names fabric::Marked"];
-    check(&documented(&code, None), &expected);
+    let example = r#"[doc = "```\nfabric::internal::run();\n```"]"#;
+    let prose = r#"[doc = "`fabric::internal`\n```text\nfabric::internal\n```"]"#;
+    let methods =
+        format!("#{example} pub fn f() {{}} #{example} #[doc(hidden)] pub fn g() {{}} #{prose} pub fn h() {{}}");
+    let code = format!("#!{example} {HIDING} impl Open {{ {methods} }}");
+    let expected =
+        ["fabric", "fabric::Open::f"].map(|place| format!("an example in {place} names the module `internal`"));
+    check(&documented(&code, None), &expected.each_ref().map(String::as_str));
 }
 
 #[test]
-fn names_in_examples_are_followed_through_imports() {
-    let docs = documented(&format!("{HIDING} pub use below;"), Some("#[doc(hidden)] pub struct Deep;"));
-    for (code, hidden) in [
-        ("use fabric::{Lifted, Open}; struct Marked; open.run(); self.peek(); // fabric::Marked", &[][..]),
-        ("use fabric::{Open, Reexported as R};", &["fabric::Reexported"]),
-        ("use fabric::{inner::{self, Lifted}};", &["fabric::inner", "fabric::inner::Lifted"]),
-        ("use fabric::*; assert!(matches!(x, Marked));", &["fabric::Marked"]),
-        ("use fabric::Open as O; O::peek(a, b);", &["fabric::Open::peek"]),
-        ("fabric::Open { bug: x };", &["fabric::Open::bug"]),
-        ("open.peek(open.bug);", &[".peek", ".bug"]),
-        ("use fabric::below as b; b::Deep;", &["fabric::below::Deep"]),
+fn the_hidden_module_is_found_however_an_example_imports_it() {
+    let docs = documented(HIDING, None);
+    for (code, count) in [
+        ("use fabric::Open; let internal = Open::run();", 0),
+        ("use fabric::internal as own;", 1),
+        ("use fabric::{Open, internal::Driver};", 1),
+        ("use fabric::*; internal::run();", 1),
     ] {
-        let findings = findings(&docs, &[Example { place: "a.rs".into(), code: code.into() }]).unwrap();
-        let found =
-            findings.iter().filter_map(|line| line.strip_prefix("an example in a.rs names ")?.split(',').next());
-        assert_eq!(BTreeSet::from_iter(found), hidden.iter().copied().collect(), "{code}");
+        assert_eq!(findings(&docs, &[Example { place: "a.rs".into(), code: code.into() }]).len(), count, "{code}");
     }
 }
