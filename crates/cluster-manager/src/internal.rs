@@ -37,7 +37,8 @@ pub mod layers {
 pub mod shards {
     pub use crate::services::leading::{RenewalStart, Session};
     pub use crate::services::shards::{
-        Access, Announced, Announcement, Arbiter, ArbiterHost, Grant, ShardHost, Succession, hash, shard_of,
+        Access, Announced, Announcement, AnnouncementWatch, Arbiter, ArbiterHost, Grant, ShardHost, Succession, hash,
+        shard_of,
     };
 }
 

@@ -79,7 +79,7 @@ pub struct StackConfig {
     pub handling: Duration,
     /// Changes the settings of one node when it starts, given its number. Applied after `configure`.
     pub configure_one: Option<ConfigureOne>,
-    /// The nodes that run a [later version](crate::later).
+    /// The nodes that run a later version, whose messages have additions that this one does not know.
     pub later: BTreeSet<usize>,
 }
 
