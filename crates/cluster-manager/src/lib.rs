@@ -54,7 +54,7 @@ pub use cluster_gossip::member_keys::KeyError;
 pub use cluster_lease::Roster;
 pub use cluster_pool::client::Retry;
 pub use cluster_pool::identity::{Pki, Token, TokenSource};
-pub use cluster_pool::peer::{OrderKey, Priority, StreamOptions};
+pub use cluster_pool::peer::{OrderKey, PeerError, Priority, StreamOptions};
 pub use cluster_pool::router::ChannelTaken;
 pub use cluster_pool::{
     Authority, Bytes, CallError, Channel, ConnectionConfig, ConnectionManager, Context, Credentials, Encoding, Fate,
