@@ -234,25 +234,35 @@ async fn a_transfer_leaves_a_carrier_that_begins_slowly_and_keeps_a_faster_one()
     }
 }
 
+/// Echoes a stream at this rate, once a request has asked for a carrier. Returns the bytes sent over TCP and over UDP.
+async fn stream_at(mbit_per_s: u64, net: &TestNet, [a, b]: &[Cluster; 2]) -> (u64, u64) {
+    echoes(a, b.node(), [MIB / 2].into_iter()).await;
+    sleep(S).await;
+    let bandwidth = Bandwidth { bytes_per_s: mbit_per_s * 125_000, queue_bytes: MIB as u64 };
+    net.net().set_model(LinkModel { bandwidth: Some(bandwidth), ..short_path() });
+    let before = net.net().stats();
+    echo_on(a.open_stream(b.node(), ECHO, 20 * S).await.unwrap(), 8 * MIB).await;
+    let after = net.net().stats();
+    (after.carried_bytes - before.carried_bytes, after.sent_bytes - before.sent_bytes)
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_stream_leaves_a_carrier_that_begins_slowly_and_sends_nothing_twice() {
-    for (mbit_per_s, is_carried) in [(10, false), (100, true)] {
-        let net = TestNet::new();
-        let [a, b] = pair(&net).await;
-        let bandwidth = Bandwidth { bytes_per_s: mbit_per_s * 125_000, queue_bytes: MIB as u64 };
-        net.net().set_model(LinkModel { bandwidth: Some(bandwidth), ..short_path() });
-        echo_on(a.open_stream(b.node(), ECHO, 20 * S).await.unwrap(), 16 * MIB).await;
-        let stats = net.net().stats();
-        assert!(stats.carried_bytes > 0, "{stats:?}");
-        assert_eq!(stats.carried_bytes > stats.sent_bytes, is_carried, "{stats:?}");
-        // QUIC's headers and acknowledgements add about 3 %.
-        assert!(stats.carried_bytes + stats.sent_bytes < 32 * MIB as u64 * 104 / 100, "{stats:?}");
+    let net = TestNet::new();
+    let nodes = pair(&net).await;
+    let _blocked = net.net().stall_carriers(Group::All, Group::All);
+    let (_, udp_alone) = stream_at(10, &net, &nodes).await;
 
-        net.net().set_model(short_path());
-        sleep(61 * S).await;
-        echoes(&a, b.node(), [MIB; 4].into_iter()).await;
-        assert!(net.net().stats().carried_bytes > stats.carried_bytes + 4 * MIB as u64, "a later carrier is used");
-    }
+    let net = TestNet::new();
+    let nodes = pair(&net).await;
+    let (tcp, udp) = stream_at(10, &net, &nodes).await;
+    assert!(tcp > MIB as u64 / 4 && tcp < udp, "{tcp} over TCP, {udp} over UDP");
+    assert!(udp + tcp / 2 < udp_alone, "{tcp} over TCP, {udp} over UDP, {udp_alone} without a carrier");
+
+    net.net().set_model(short_path());
+    sleep(61 * S).await;
+    let (tcp, udp) = stream_at(100, &net, &nodes).await;
+    assert!(tcp > udp, "a later, faster carrier is kept: {tcp} over TCP, {udp} over UDP");
 }
 
 #[test]
