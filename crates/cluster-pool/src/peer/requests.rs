@@ -181,7 +181,7 @@ impl Peer {
     pub(super) async fn wait_for_link(&self, deadline: Instant, timeout: Duration) -> Result<Lease, PeerError> {
         let shared = self.shared();
         let there = || shared.pool.lease(&shared.node);
-        if shared.state.lock().lifecycle.state() == PeerState::Closed {
+        if self.is_closed() {
             return Err(PeerError::Closed { node: shared.node.clone() });
         }
         if let Some(lease) = there() {
@@ -305,10 +305,10 @@ impl PeerInternals for Peer {
         ends: Option<Instant>,
         input: impl FnOnce() -> Option<Bytes>,
     ) -> Option<Box<dyn RecvHalf>> {
-        let shared = self.shared();
-        if shared.state.lock().lifecycle.state() == PeerState::Closed {
+        if self.is_closed() {
             return None;
         }
+        let shared = self.shared();
         let lease = shared.pool.lease(&shared.node)?;
         let input = input()?;
         StreamRequest::new(channel, headers, ends, Duration::ZERO).ok()?.begin_on_lane(&lease, input)
