@@ -48,7 +48,8 @@ pub struct ConnectionConfig {
     /// With more hosts than `max_total`, each client keeps to a subset of its own.
     pub pool: PoolConfig,
     /// The longest time for a whole call of `ask`, `execute_with_retry` or `get_connection`, with its dials and
-    /// retries. [`with_deadline`](super::ConnectionManager::with_deadline) sets another for some calls. Default: none.
+    /// retries. A streaming call may outlast it, but makes no further attempt then.
+    /// [`with_deadline`](super::ConnectionManager::with_deadline) sets another for some calls. Default: none.
     pub deadline: Option<Duration>,
     /// Limits the retries of all calls together. Default: none.
     pub retry_budget: Option<RetryBudget>,

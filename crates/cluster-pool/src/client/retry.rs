@@ -15,8 +15,7 @@ use crate::peer::{Fate, PeerError};
 pub enum Retry {
     /// Only those that certainly had no effect on the other side.
     WhenUnsent,
-    /// Also those that may have had an effect, so the operation must be idempotent. If the call fails in the end, its
-    /// [`fate`](super::RetryError::fate) is that of the last attempt only.
+    /// Also those that may have had an effect, so the operation must be idempotent.
     Always,
 }
 

@@ -9,7 +9,7 @@ const fn counter(name: &'static str, meaning: &'static str) -> Definition {
     Definition { name, kind: Kind::Counter, label: "", meaning }
 }
 
-const CALLS: Definition = counter("cluster_client_calls_total", "Calls of `ask` and `execute_with_retry`.");
+const CALLS: Definition = counter("cluster_client_calls_total", "Calls, including streaming and gRPC calls.");
 const FAILED: Definition = counter("cluster_client_calls_failed_total", "Calls that returned an error.");
 const RETRIES: Definition = counter("cluster_client_retries_total", "Attempts after a call's first.");
 const DENIED: Definition = counter("cluster_client_retries_denied_total", "Retries that the budget did not allow.");
