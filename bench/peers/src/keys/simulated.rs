@@ -27,7 +27,7 @@ pub(super) fn print() {
 }
 
 fn linked(nodes: usize) -> Net {
-    let (mut net, mut draws) = (Net::new(nodes, 1, |replica| replica), Seed::new(1).stream());
+    let (mut net, mut draws) = (Net::new(nodes, 1), Seed::new(1).stream());
     (0..nodes).for_each(|i| (0..nodes).for_each(|j| net.tell(i, j, true)));
     let mut ring = Vec::from_iter(0..nodes);
     for _ in 0..RINGS {
