@@ -1,6 +1,5 @@
 //! The layer that leads from a missed ping to `failed`. `shared/assessment.rs` decides; this layer gathers its evidence
-//! and carries out its decision. `swim.rs` defines the terms, and `docs/dev/membership.md` has the rules and their
-//! reasons.
+//! and carries out its decision. `docs/dev/membership.md` has the terms, the rules and their reasons.
 //!
 //! # A verdict by silence
 //!

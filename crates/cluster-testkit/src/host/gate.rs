@@ -58,7 +58,7 @@ const PUT_OFF: u64 = 6;
 #[derive(Debug)]
 struct Tracked {
     handle: AbortHandle,
-    /// Where the task was spawned. Captured only if `RUST_BACKTRACE=1` is set.
+    /// Where the task was spawned. Captured only if `RUST_LIB_BACKTRACE` or `RUST_BACKTRACE` asks for it.
     origin: Backtrace,
 }
 
