@@ -145,7 +145,7 @@ fn not_started(error: &StartError, settings: &Settings) -> Failure {
         StartError::NotDialable { .. } => Failure::usage(format!("{error}: give it as --advertise IP:PORT")),
         StartError::NoStateFile { ref node } => Failure::usage(format!(
             "{}: {node} is a voter, and could repeat fencing tokens without a state file: give it one on a persistent disk, \
-             with --state FILE or CLUSTER_STATE",
+             with --state FILE",
             origin("roster")
         )),
         StartError::Address(_) => Failure::usage(format!("{error}: --advertise IP, or --bind IP")),
