@@ -8,3 +8,7 @@ mod directory;
 mod fleet;
 mod guards;
 mod losses;
+
+/// Simulated worlds run faster with it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
